@@ -360,8 +360,8 @@ def _database(values: Mapping[str, Any]) -> str | None:
         # The value is not repeated: it holds a password.
         raise _refuse(ConfigVars.DATABASE_URL, "is not an SQLAlchemy URL.",
                       "For example postgresql+psycopg://user:password@/name.") from None
-    if found.drivername == "postgres":  # libpq takes this, SQLAlchemy does not
-        url = found.set(drivername="postgresql")
+    if found.get_backend_name() == "postgres":  # libpq takes this, SQLAlchemy does not
+        url = found.set(drivername=found.drivername.replace("postgres", "postgresql", 1))
     return url if isinstance(url, str) else str(url.render_as_string(hide_password=False))
 
 

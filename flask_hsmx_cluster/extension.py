@@ -10,9 +10,8 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlsplit
 
-from flask import Blueprint, Flask, Response, current_app
+from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
 from sqlalchemy import Engine, MetaData
-from sqlalchemy.engine import make_url
 from werkzeug.routing import BuildError
 
 from . import signals
@@ -22,6 +21,7 @@ from .errors import ConfigError
 from .firewall.check import check, stated
 from .firewall.rules import Peer, Service, Use
 from .hooks import CheckFunction, HookFunction, Registered, Step
+from .host_database import Models, hide_from_alembic, is_postgresql, models, url_of
 from .replication.coverage import Coverage, cover
 from .replication.declare import Declared, read
 from .replication.rules import Declaration, rules_where
@@ -83,29 +83,30 @@ class _State:
 
     def database_url(self) -> str | None:
         """Return the URL of the host's database, or None."""
-        return self.config.database_url or _database_url(self.database)
+        return self.config.database_url or url_of(self.database)
+
+    def models(self) -> Models:
+        """Return the host's tables."""
+        return models(self.database, self.metadata, self.config.database_url)
 
     def tables(self) -> MetaData | None:
-        """Return the host's tables, or None."""
-        if self.metadata is not None:
-            return self.metadata
-        bind = None if self.config.database_url else _bind(self.database)
-        found = self.database.metadatas.get(bind) if bind else getattr(self.database, "metadata", None)
-        return found if isinstance(found, MetaData) else None
+        """Return the tables of the shared database, or None."""
+        return self.models().shared
 
     def declared(self) -> Declared:
         """Return what is shared, as it is declared at this moment.
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
-        return read(self.tables(), self.declarations, rules_where(self.config.local_interfaces))
+        found = self.models()
+        return read(found.shared, self.declarations, rules_where(self.config.local_interfaces), found.elsewhere)
 
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
-        return cover(self.tables(), self.declared(), replicable=_is_postgresql(self.database_url()))
+        return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call the agent, and tell the host's listeners what was done."""
@@ -213,6 +214,8 @@ class HSMXCluster:
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
         refusal.register(app)
+        hide_from_alembic()
+        appcontext_pushed.connect(hide_from_alembic, app)
 
     def scope(self, table: str, declaration: Declaration) -> None:
         """Declare what of a table is shared, instead of ``info={"cluster": ...}`` on the table itself.
@@ -402,7 +405,7 @@ def _services(found: _State, hook_runner: Sequence[str]) -> str:
 def _scope(found: _State) -> str:
     """Return what is shared, as JSON; empty where nothing can be replicated."""
     known = found.tables() is not None or found.declarations
-    return found.declared().scope.to_json() if known and _is_postgresql(found.database_url()) else ""
+    return found.declared().scope.to_json() if known and is_postgresql(found.database_url()) else ""
 
 
 def _path_of(view: str) -> str:
@@ -442,41 +445,3 @@ def _checked_metadata(metadata: Any) -> MetaData | None:
         f"metadata is no SQLAlchemy MetaData, but {type(metadata).__name__}.",
         "Give the metadata of your models: Base.metadata.",
     )
-
-
-def _is_postgresql(url: str | None) -> bool:
-    return url is not None and make_url(url).get_backend_name() == "postgresql"
-
-
-def _database_url(db: Any) -> str | None:
-    if db is None:
-        return None
-    if isinstance(db, Engine):
-        engine = db
-    else:
-        try:
-            bind = _bind(db)
-            engine = db.engines[bind] if bind else db.engine
-        except RuntimeError:
-            raise ConfigError(
-                f"The db given to HSMXCluster is not set up for the app {current_app.name!r}.",
-                "Call db.init_app(app), too, and give the db that the models use.",
-            ) from None
-    return str(engine.url.render_as_string(hide_password=False))
-
-
-def _bind(db: Any) -> str | None:
-    """Return which of Flask-SQLAlchemy's databases is meant, if there is no default one: the only one.
-
-    :raises ConfigError: there are several.
-    """
-    binds = current_app.config.get("SQLALCHEMY_BINDS") or {}
-    if not hasattr(type(db), "engines") or current_app.config.get("SQLALCHEMY_DATABASE_URI") or None in binds:
-        return None
-    if len(binds) > 1:
-        raise ConfigError(
-            f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
-            f"Set {ConfigVars.DATABASE_URL} to the URL of the one that is shared, and give its tables to HSMXCluster: "
-            "metadata=db.metadatas[...].",
-        )
-    return next(iter(binds), None)

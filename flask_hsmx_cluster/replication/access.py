@@ -21,8 +21,10 @@ from psycopg.conninfo import make_conninfo
 from .. import memory_file
 from ..errors import RequestRefused
 from .database import CONNECT_TIMEOUT_S, Connection, DatabaseFailure, failures, one
-from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATION, PUBLICATION_BULK, PUBLICATION_ROWS, SCHEMA
+from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATIONS, SCHEMA
+from .rows import identifiers
 from .server_files import data_file, read_file, write_file
+from .tables import shared_tables
 
 #: The other gateway's certificate, in the data directory.
 PEER_CERTIFICATE = "hsmx_cluster_peer.crt"
@@ -265,22 +267,24 @@ def grant_shared(connection: Connection) -> None:
     peer = sql.Identifier(PEER_ROLE)
     with failures("The other gateway cannot be given the right to read"), connection.transaction():
         connection.execute(sql.SQL("DROP OWNED BY {}").format(peer))
-        tables = connection.execute(
-            "SELECT schemaname, tablename, attnames, cardinality(attnames) = (SELECT count(*) FROM pg_attribute "
-            "WHERE attrelid = format('%%I.%%I', schemaname, tablename)::regclass AND attnum > 0 AND NOT attisdropped) "
-            "FROM pg_publication_tables WHERE pubname = ANY(%s)",
-            ([PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK],)).fetchall()
+        _grant_connect(connection, PEER_ROLE)
+        tables = shared_tables(connection, PUBLICATIONS).values()
+        rights = [(sql.SQL("SELECT ({})" if each.local else "SELECT").format(identifiers(each.columns)),
+                   each.identifier) for each in tables]
         if one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
-            tables += [(SCHEMA, name, (), True) for name in ("dirty_key", "followed", "life", "quarantine")]
-            for right, name in (("UPDATE (follower_lsn)", "life"), ("DELETE", "dirty_key")):
-                connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(
-                    sql.SQL(right), sql.Identifier(SCHEMA, name), peer))
-        for schema in sorted({row[0] for row in tables}):
-            connection.execute(sql.SQL("GRANT USAGE ON SCHEMA {} TO {}").format(sql.Identifier(schema), peer))
-        for schema, table, columns, whole in tables:
-            some = sql.SQL("({})").format(sql.SQL(", ").join(map(sql.Identifier, columns)))
-            connection.execute(sql.SQL("GRANT SELECT {} ON {} TO {}").format(
-                sql.SQL("") if whole else some, sql.Identifier(schema, table), peer))
+            rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _OF_PEER.items()]
+        for right, table in rights:
+            connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(right, table, peer))
+        types = [each.every[name].type.base for each in tables for name in each.key]
+        named = connection.execute(_NAMED, {"tables": [each.oid for each in tables], "types": types}).fetchall()
+        for (right,) in named:
+            connection.execute(sql.SQL("GRANT {} TO {}").format(sql.SQL(right), peer))
+
+
+def _grant_connect(connection: Connection, role: str) -> None:
+    """A host may take this right from PUBLIC at any time."""
+    connection.execute(sql.SQL("GRANT CONNECT ON DATABASE {} TO {}").format(
+        sql.Identifier(connection.info.dbname), sql.Identifier(role)))
 
 
 def give_to_apply_role(connection: Connection, subscription: str) -> None:
@@ -300,7 +304,8 @@ def give_to_apply_role(connection: Connection, subscription: str) -> None:
 
 def grant_apply(connection: Connection) -> None:
     """Grant what applying needs on shared tables, their partitions, and the sequences of columns that do not travel."""
-    role, publications = sql.Identifier(APPLY_ROLE), [PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK]
+    role, publications = sql.Identifier(APPLY_ROLE), list(PUBLICATIONS)
+    _grant_connect(connection, APPLY_ROLE)
     for kind, schema, name in connection.execute(_APPLIED, (publications, APPLY_ROLE)).fetchall():
         rights = "USAGE ON SEQUENCE" if kind == "S" else "SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON TABLE"
         connection.execute(sql.SQL("GRANT USAGE ON SCHEMA {} TO {}").format(sql.Identifier(schema), role))
@@ -345,6 +350,20 @@ def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, 
     )
 
 
+#: What the other gateway may do with our own tables.
+_OF_PEER = {
+    "dirty_key": "SELECT, DELETE", "followed": "SELECT", "life": "SELECT, UPDATE (follower_lsn)",
+    "quarantine": "SELECT",
+}  # fmt: skip
+#: What it needs to name tables, and to compare their keys.
+_NAMED = b"""
+    WITH type AS (SELECT * FROM pg_type WHERE oid = ANY(%(types)s::regtype[])
+                  AND typnamespace <> 'pg_catalog'::regnamespace)
+    SELECT 'USAGE ON SCHEMA ' || relnamespace::regnamespace FROM pg_class WHERE oid = ANY(%(tables)s::oid[])
+    UNION SELECT 'USAGE ON SCHEMA ' || typnamespace::regnamespace FROM type
+    UNION SELECT 'EXECUTE ON FUNCTION ' || oprcode::regprocedure FROM type JOIN pg_operator ON oprleft = type.oid
+    WHERE oprright = oprleft AND NOT has_function_privilege('public', oprcode, 'EXECUTE')
+"""
 #: What an apply worker writes to, or draws numbers from, and has no right to yet.
 _APPLIED = """
     WITH published AS (

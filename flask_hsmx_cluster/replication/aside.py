@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
@@ -14,6 +15,9 @@ from psycopg import sql
 
 from ..errors import RequestRefused
 from .database import Connection, one, table
+from .rows import listed
+from .schema import let_owners_read
+from .tables import Name, SharedTable, Wanted, describe
 
 #: Where it is; what an earlier first copy put there gets another name.
 ASIDE: Final = "hsmx_cluster_aside"
@@ -79,20 +83,27 @@ class AsideSet:
         return {**asdict(self), "listed": [asdict(each) for each in self.listed], "current": self.current}
 
 
-def keep(connection: Connection, schema: str, name: str, stamp: str = "") -> None:
-    """Make a copy of a table. Its comment has the table's whole name.
+def keep(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
+    """Make copies of tables. The comment of each has the table's whole name.
 
-    :param stamp: sets it apart from other copies of the same table.
+    :param stamp: sets them apart from other copies of the same tables.
     """
-    whole = f"{schema}.{name}"
+    for source in describe(connection, [Wanted(*name) for name in names]).values():
+        _keep(connection, source, stamp)
+    let_owners_read(connection)
+
+
+def _keep(connection: Connection, source: SharedTable, stamp: str) -> None:
+    whole = f"{source.schema}.{source.name}"
     copy = table(ASIDE, _name(f"{stamp} {whole}" if stamp else whole))
     if not one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
-        connection.execute(sql.SQL("GRANT USAGE ON SCHEMA {} TO pg_database_owner").format(sql.Identifier(ASIDE)))
         at = one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
         connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
-    connection.execute(sql.SQL("CREATE TABLE {} AS TABLE {}").format(copy, table(schema, name)))
-    connection.execute(sql.SQL("GRANT SELECT ON {} TO pg_database_owner").format(copy))  # pg_dump reads all tables
+    # Values of the host's own types are kept as text: the copy must not keep a migration from dropping a type.
+    columns = listed(sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
+                     for name, column in source.every.items())
+    connection.execute(sql.SQL("CREATE TABLE {} AS SELECT {} FROM {}").format(copy, columns, source.only))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(whole)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # so that it can be told how many rows there are
 

@@ -1,126 +1,112 @@
-"""Shared tables as PostgreSQL's catalogue has them: which are there, how they look, how large they are."""
+"""A scope held against the database: where its tables are, how they look, how large they are."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
 
+from . import search_path
 from .database import Connection, one
-from .layout import Column, Layout
+from .layout import Column, Layout, one_line
+from .names import PUBLICATIONS
 from .scope import Scope, TableScope
+from .tables import Name, SharedTable, Wanted, describe, published
 
-_WANTED = """
-WITH wanted AS (
-    SELECT c.oid, format('%%s.%%s', w.schema_name, w.table_name) AS name, c.relreplident
-    FROM unnest(%s::text[], %s::text[]) AS w (schema_name, table_name)
-    JOIN pg_namespace n ON n.nspname = w.schema_name
-    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = w.table_name AND c.relkind IN ('r', 'p'))
+_HEIRS: Final = b"""
+SELECT pn.nspname::text, p.relname::text, n.nspname::text, c.relname::text FROM pg_inherits
+JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace pn ON pn.oid = p.relnamespace
+JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY 3, 4, inhseqno
 """
-_COLUMNS = _WANTED + """
-SELECT w.name, a.attname::text, format_type(a.atttypid, a.atttypmod), a.attnotnull,
-       a.atthasdef OR a.attidentity <> '', a.attgenerated <> ''
-FROM wanted w JOIN pg_attribute a ON a.attrelid = w.oid AND a.attnum > 0 AND NOT a.attisdropped
-ORDER BY w.name, a.attnum
-"""
-_KEYS = _WANTED + """
-SELECT w.name, array_agg(a.attname::text ORDER BY k.n)
-FROM wanted w JOIN pg_index i ON i.indrelid = w.oid AND i.indisvalid
-CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
-JOIN pg_attribute a ON a.attrelid = w.oid AND a.attnum = k.attnum
-WHERE k.n <= i.indnkeyatts
-    AND CASE w.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END
-GROUP BY w.name
-"""
-_CONSTRAINTS = _WANTED + """
-SELECT w.name, 'UNIQUE ' || regexp_replace(pg_get_indexdef(i.indexrelid), '^.* USING ', '')
-FROM wanted w JOIN pg_index i ON i.indrelid = w.oid WHERE i.indisunique AND i.indisvalid AND NOT i.indisprimary
-UNION
-SELECT w.name, pg_get_constraintdef(c.oid)
-FROM wanted w JOIN pg_constraint c ON c.conrelid = w.oid WHERE c.contype = 'c'
-ORDER BY 1, 2
-"""
-_PUBLISHED = """
-SELECT p.schemaname::text, p.tablename::text, p.attnames::text[] FROM pg_publication_tables p
-WHERE p.pubname = ANY(%s)
-"""
-_SIZES = _WANTED + """
-SELECT coalesce(sum(pg_total_relation_size(part)), 0)::bigint FROM (
-    SELECT w.oid AS part FROM wanted w UNION SELECT t.relid FROM wanted w, pg_partition_tree(w.oid) AS t) AS parts
-"""
-
-
-@dataclass(frozen=True)
-class Wanted:
-    """A table that is to be looked at.
-
-    :param columns: those that travel; None: all.
-    """
-
-    schema: str
-    table: str
-    columns: tuple[str, ...] | None = None
 
 
 def of_scope(scope: Scope) -> list[Wanted]:
     """Return the shared tables as they are declared."""
-    return [Wanted(each.schema, each.table, each.columns or None) for each in scope.shared()]
+    return [Wanted(each.schema, each.table, each.columns or None, each.rows, each) for each in scope.shared()]
 
 
-def published(connection: Connection, publications: Iterable[str]) -> list[Wanted]:
-    """Return the tables that a database publishes, those of our own included."""
-    rows = connection.execute(_PUBLISHED.encode(), (list(publications),)).fetchall()
-    return [Wanted(schema, table, tuple(columns)) for schema, table, columns in rows]
+def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
+    """Return the shared tables that exist."""
+    return list(describe(connection, of_scope(scope)).values())
+
+
+def located(connection: Connection, scope: Scope) -> Scope:
+    """Return a scope whose tables have the schemas in which the host finds them, in the same order."""
+    places = search_path.locate(connection, [(each.schema, each.table) for each in scope.tables])
+    return Scope(tuple(replace(each, schema=places[each.schema, each.table][0]) for each in scope.tables))
+
+
+def present(connection: Connection, declared: Scope) -> Scope:
+    """Return what of a scope can be shared now.
+
+    Tables and columns that the host has not made yet are left out: a migration may come later than its firmware.
+    A partition is shared with its table, and a table that inherits like its parent, unless it is declared itself.
+    """
+    scope = located(connection, declared)
+    scope = Scope((*scope.tables, *_heirs(connection, scope)))
+    there = describe(connection, of_scope(scope))
+    partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
+    sent = {(each.schema, each.table): each.columns for each in published(connection, PUBLICATIONS)}
+    return Scope(tuple(
+        each if each.kind == "local" else _present(each, there[name], sent.get(name)) for each in scope.tables
+        if (name := (each.schema, each.table)) not in partitions and (each.kind == "local" or name in there)
+    ))
+
+
+def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+    children: dict[Name, list[Name]] = {}
+    for parent_schema, parent_name, schema, name in connection.execute(_HEIRS):
+        children.setdefault((parent_schema, parent_name), []).append((schema, name))
+    known, parents = {(each.schema, each.table) for each in scope.tables}, list(scope.shared())
+    for parent in parents:
+        for schema, name in children.get((parent.schema, parent.table), ()):
+            if (schema, name) not in known:
+                known.add((schema, name))
+                parents.append(replace(parent, schema=schema, table=name))
+                yield parents[-1]
+
+
+def _present(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
+    """Return a table's scope with the columns that it has now.
+
+    :param sent: the columns that are published, if it is. No other undeclared one is added: its values were not copied.
+    """
+    if not scope.columns or not {*scope.key, *sum(scope.mirrored, ())} <= set(table.every):
+        return scope  # Without a column that it needs, it cannot be shared at all: PostgreSQL says so.
+    added = [name for name in table.local if scope.local and name not in scope.local and (not sent or name in sent)]
+    return replace(scope, columns=(*table.columns, *added))
 
 
 def layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
     """Return how tables look, by name; those that are not there are left out."""
-    names = ([each.schema for each in tables], [each.table for each in tables])
-    with connection.transaction():
-        # Types and functions are written with their schema.
-        connection.execute("SET LOCAL search_path = pg_catalog")
-        columns = connection.execute(_COLUMNS.encode(), names).fetchall()
-        keys: dict[str, list[str]] = dict(connection.execute(_KEYS.encode(), names).fetchall())
-        constraints = connection.execute(_CONSTRAINTS.encode(), names).fetchall()
-    travel = {f"{each.schema}.{each.table}": each.columns for each in tables}
-    demands: dict[str, list[str]] = {}
-    for name, text in constraints:
-        demands.setdefault(name, []).append(text)
-    found: dict[str, list[Column]] = {}
-    for name, column, type_name, required, filled, generated in columns:
-        chosen = travel[name]
-        travels = not generated and (chosen is None or column in chosen)
-        found.setdefault(name, []).append(Column(column, type_name, travels, required, filled, generated))
-    return {
-        name: Layout(name, tuple(its), tuple(keys.get(name, ())), tuple(demands.get(name, ())))
-        for name, its in found.items()
-    }
+    return {layout.name: layout for layout in map(_layout, describe(connection, tables).values())}
 
 
-def present(connection: Connection, scope: Scope) -> Scope:
-    """Return what of a scope can be shared now: tables and columns that the host has not made yet are left out.
-
-    A migration may come later than the firmware that it belongs to.
-    """
-    there = layouts(connection, of_scope(scope))
-    return Scope(tuple(
-        _present(each, there[each.name]) if each.name in there else each
-        for each in scope.tables if each.kind == "local" or each.name in there
-    ))
+def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
+    """Return how the shared tables look, by the names under which they are declared."""
+    scope = located(connection, declared)
+    found = layouts(connection, of_scope(scope))
+    return {told.name: replace(found[real.name], name=told.name)
+            for told, real in zip(declared.tables, scope.tables, strict=True) if real.name in found}
 
 
-def _present(scope: TableScope, layout: Layout) -> TableScope:
-    there = {column.name for column in layout.columns}
-    needed = {*scope.key, *sum(scope.mirrored, ())}
-    if not scope.columns or not needed <= there:
-        return scope  # Without a column that it needs, it cannot be shared at all: PostgreSQL says so.
-    return replace(scope, columns=tuple(column for column in scope.columns if column in there))
+def _layout(table: SharedTable) -> Layout:
+    unique = (f"UNIQUE {index.definition}" for index in table.indexes if index.unique and not index.primary)
+    return Layout(
+        f"{table.schema}.{table.name}",
+        tuple(Column(one_line(name), column.declared, name in table.columns, column.required, column.filled,
+                     column.generated) for name, column in table.every.items()),
+        table.key, tuple(sorted({one_line(each) for each in (*unique, *table.checks)})),
+        tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
+    )  # fmt: skip
 
 
 def shared_bytes(connection: Connection, scope: Scope) -> int:
     """Return how large the shared tables are, with their indexes, bytes."""
-    tables = of_scope(scope)
-    return int(one(connection, _SIZES, [each.schema for each in tables], [each.table for each in tables]))
+    oids = [relation.oid for table in tables_of(connection, scope) for relation in table.relations]
+    return int(one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0)
 
 
 def free_bytes(connection: Connection) -> int | None:

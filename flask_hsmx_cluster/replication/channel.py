@@ -10,19 +10,23 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import ObjectInUse
 
+from . import catalogue, identity, search_path
 from .access import give_to_apply_role
 from .database import Connection, failures, one, table
 from .names import (
     PUBLICATION,
     PUBLICATION_BULK,
     PUBLICATION_ROWS,
+    PUBLICATIONS,
     PUBLISHED,
     SCHEMA,
     SUBSCRIPTION,
     SUBSCRIPTION_BULK,
     slot_name,
 )
+from .schema import let_owners_read
 from .scope import Scope, TableScope
+from .sequences import Sequences
 
 #: By subscription: the publications that it takes.
 TAKES = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
@@ -43,7 +47,8 @@ class Stream:
     :param origin_lsn: end of the last transaction of the publisher that is applied and durable here, as text.
     :param reported_lsn: the position up to which the worker has told the publisher that all is applied; while nothing
         is written there it is ahead of ``origin_lsn``. "0/0" without a worker.
-    :param error_count: errors of the apply worker since the statistics were reset.
+    :param error_count: errors of its workers since the statistics were reset.
+    :param apply_errors: those of them that did not come from copying a new table.
     """
 
     name: str
@@ -52,12 +57,13 @@ class Stream:
     origin_lsn: str
     reported_lsn: str
     error_count: int
+    apply_errors: int = 0
 
 
 def publish(connection: Connection, scope: Scope) -> None:
     """Make the publications that the scope demands, in place of those that are there.
 
-    :raises DatabaseFailure: a table is missing, or has no key.
+    :raises DatabaseFailure: a table is missing.
     """
     shared = list(scope.shared())
     whole = [one for one in shared if one.kind == "shared" and not one.rows]
@@ -66,9 +72,21 @@ def publish(connection: Connection, scope: Scope) -> None:
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
     with failures("The shared tables cannot be published"), connection.transaction():
         unpublish(connection)
+        for statement in adjustments(connection, scope):
+            connection.execute(statement)
         _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
         _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
         _create(connection, PUBLICATION_BULK, [*map(_published, bulk)], _ALL)
+        let_owners_read(connection)
+
+
+def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    """Return the statements that the shared tables still need to be replicated."""
+    tables = [each for each in catalogue.tables_of(connection, scope) if each.logged]
+    return [
+        *identity.changes(connection, tables), *search_path.changes(connection, tables),
+        *Sequences(connection, scope).changes(connection, tables),
+    ]  # fmt: skip
 
 
 def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
@@ -85,6 +103,7 @@ def _published(scope: TableScope) -> sql.Composed:
     columns = sql.SQL(" ({})").format(sql.SQL(", ").join(map(sql.Identifier, scope.columns)))
     return sql.Composed(
         [
+            sql.SQL("ONLY "),  # a table that inherits from it has a scope of its own
             table(scope.schema, scope.table),
             columns if scope.columns else sql.SQL(""),
             # The condition is the developer's, who could run any SQL in this database anyway.
@@ -95,7 +114,7 @@ def _published(scope: TableScope) -> sql.Composed:
 
 def unpublish(connection: Connection) -> None:
     """Drop our publications."""
-    for name in (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK):
+    for name in PUBLICATIONS:
         connection.execute(sql.SQL("DROP PUBLICATION IF EXISTS {}").format(sql.Identifier(name)))
 
 
@@ -276,7 +295,7 @@ def streams(connection: Connection) -> list[Stream]:
     rows = connection.execute(
         b"""SELECT s.subname, s.subenabled, w.pid, pg_replication_origin_progress('pg_' || s.oid, true)::text,
                    w.latest_end_lsn::text,
-                   coalesce(e.apply_error_count + e.sync_error_count, 0)
+                   coalesce(e.apply_error_count + e.sync_error_count, 0), coalesce(e.apply_error_count, 0)
             FROM pg_subscription s
             LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
             LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
@@ -285,8 +304,19 @@ def streams(connection: Connection) -> list[Stream]:
         (list(TAKES),),
         prepare=True,
     ).fetchall()
-    nothing = "0/0"
-    return [Stream(name, on, pid, lsn or nothing, told or nothing, errors) for name, on, pid, lsn, told, errors in rows]
+    return [Stream(name, on, pid, lsn or "0/0", told or "0/0", *errors) for name, on, pid, lsn, told, *errors in rows]
+
+
+def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
+    """Return the tables that a subscription follows, and for each whether PostgreSQL has copied its rows."""
+    rows = connection.execute(
+        b"""SELECT n.nspname::text, c.relname::text, r.srsubstate IN ('s', 'r')
+            FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
+            JOIN pg_class c ON c.oid = r.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+            WHERE s.subname = %s AND s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
+        (subscription,),
+    )
+    return {(schema, name): copied for schema, name, copied in rows}
 
 
 def disable(connection: Connection) -> None:

@@ -12,6 +12,7 @@ from ..logs import Trouble
 from . import checks
 from .checks import Gateway
 from .database import Connection, connect
+from .failure import remedy_for
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +52,8 @@ class Checking:
             try:
                 with self._open() as connection:
                     found = {**checks.as_dict(checks.look(connection, gateway, peer)), "error": ""}
-                    found["failure"] = checks.last_failure(connection) if peer_here else ""
+                    failure = checks.last_failure(connection) if peer_here else ""
+                    found |= {"failure": failure, "failure_remedy": remedy_for(failure)}
             finally:
                 if peer is not None:
                     peer.close()

@@ -6,7 +6,6 @@ Findings become alarms: a blocking one is critical.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -15,11 +14,14 @@ from psycopg import sql
 from ..errors import Finding, blocking_first
 from . import access, aside, catalogue, channel, followed, requirements
 from .database import Connection, failures, one
-from .guard import TRIGGER
+from .failure import failure_in
+from .guard import unguarded
 from .layout import differences
-from .names import SCHEMA
+from .names import PUBLICATIONS, SCHEMA
+from .rows import Rows
 from .scope import Scope
-from .tables import SchemaMismatch, SharedTable, shared_tables
+from .table_checks import check_tables
+from .tables import SchemaMismatch, SharedTable, counterparts, published, shared_tables
 
 #: Of what may be kept for an absent gateway, this much has been used when the alarm is raised, and raised again.
 WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
@@ -30,30 +32,11 @@ MOST_FINDINGS = 60
 #: So much of the server's log is searched for the reason of a worker's end, bytes.
 LOG_READ = 64 * 1024
 
-_UNGUARDED = """
-SELECT format('%%I.%%I', n.nspname, c.relname)
-FROM unnest(%s::text[], %s::text[]) AS w (schema_name, table_name)
-JOIN pg_namespace own ON own.nspname = w.schema_name
-JOIN pg_class root ON root.relnamespace = own.oid AND root.relname = w.table_name
-CROSS JOIN LATERAL (SELECT root.oid AS relid UNION SELECT relid FROM pg_partition_tree(root.oid)) AS part
-JOIN pg_class c ON c.oid = part.relid JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = %s AND t.tgenabled IN ('O', 'A'))
-ORDER BY 1
-"""
-_SUBSCRIBED = """
-SELECT n.nspname::text, c.relname::text FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
-JOIN pg_class c ON c.oid = r.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE s.subname = %s AND s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
-"""
 _SLOTS = b"""
 SELECT coalesce(wal_status, ''), safe_wal_size,
        (SELECT setting::bigint * 1024 * 1024 FROM pg_settings WHERE name = 'max_slot_wal_keep_size')
 FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
-#: Of an error that a worker met, the server logs a line ``ERROR``, then lines with these marks, at last ``_WORKER``.
-_ERROR = re.compile(r"ERROR:\s+(.+)")
-_BELONGS = re.compile(r"(?:DETAIL|HINT|CONTEXT|STATEMENT):")
-_WORKER = re.compile(r"CONTEXT:\s+processing remote data for replication origin")
 
 
 @dataclass(frozen=True)
@@ -92,13 +75,16 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> R
     """
     result = Result()
     with failures("The shared tables cannot be looked at"):
-        result.findings += _not_there(connection, gateway)
-        here = [(each.schema, each.table) for each in gateway.scope.shared()]
-        result.findings += requirements.check_tables(connection, here)
+        declared, now = gateway.declared, catalogue.present(connection, gateway.declared)
+        result.findings += check_tables(connection, declared.shared_names(), declared)
+        result.findings += (finding for finding in declared.findings if finding.blocking)
+        result.findings += _columns_missing(catalogue.located(connection, declared), now)
+        result.findings += requirements.durability(connection)
+        result.findings += _being_copied(connection)
         result.findings += _kept(connection, gateway)
         result.findings += _disk(connection)
-        missing = unguarded(connection, gateway.scope)
-        result.renew = bool(missing) or catalogue.present(connection, gateway.declared) != gateway.scope
+        missing = unguarded(connection, now)
+        result.renew = bool(missing or now != gateway.scope or channel.adjustments(connection, now))
         if missing:
             result.done.append(f"the guard is put on {', '.join(missing)}")
     if peer is not None:
@@ -119,7 +105,7 @@ def compare(connection: Connection, peer: Connection, scope: Scope, name: str, p
     :param peer: to the active gateway's database.
     """
     with failures("The tables of both gateways cannot be compared"):
-        sent = catalogue.published(peer, sum(channel.TAKES.values(), ()))
+        sent = published(peer, PUBLICATIONS, scope)
         declared = {(each.schema, each.table): each for each in catalogue.of_scope(scope)}
         here = [declared.get((each.schema, each.table), replace(each, columns=None)) for each in sent]
         return differences(catalogue.layouts(peer, sent), catalogue.layouts(connection, here), peer_name, name)
@@ -145,7 +131,7 @@ def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
     """
     if not all(stream.enabled for stream in channel.streams(connection)):
         return []  # a rejoin is under way, or to come
-    anew = followed.fetch_anew(connection, shared_tables(peer, sum(channel.TAKES.values(), ())).values())
+    anew = followed.fetch_anew(connection, shared_tables(peer, PUBLICATIONS).values())
     return [f"{', '.join(anew)}: made anew on the active gateway, and fetched again"] if anew else []
 
 
@@ -158,14 +144,14 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
     """
     done = []
     for stream in channel.streams(connection):
-        subscribed = {(schema, name) for schema, name in connection.execute(_SUBSCRIBED, (stream.name,)).fetchall()}
+        subscribed = channel.subscribed(connection, stream.name)
         sent = shared_tables(peer, channel.TAKES[stream.name])
         new = [one for name, one in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_shared(scope, one) for one in new):
             continue
         with failures("Newly shared tables cannot be taken up"):
-            for each in new:
-                _empty(connection, scope, each)
+            for each in counterparts(connection, new).values():
+                _empty(connection, each)
             access.grant_apply(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
@@ -173,7 +159,7 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
                 )
             )
             followed.note(connection, new)
-        done.append(f"{', '.join(each.name for each in new)}: copied, and followed from now on")
+        done.append(f"{', '.join(each.name for each in new)}: being copied, and followed afterwards")
     return done
 
 
@@ -184,37 +170,34 @@ def _shared(scope: Scope, wanted: SharedTable) -> bool:
     return found is not None and found.kind != "local"
 
 
-def _empty(connection: Connection, scope: Scope, wanted: SharedTable) -> None:
-    found = scope.find(wanted.schema, wanted.name)
-    where = sql.SQL(f" WHERE ({found.rows})" if found and found.rows else "")
+def _empty(connection: Connection, table: SharedTable) -> None:
+    rows = Rows(table)
     with connection.transaction():
         connection.execute("SET LOCAL session_replication_role = replica")
-        if connection.execute(sql.SQL("SELECT FROM {}{} LIMIT 1").format(wanted.identifier, where)).fetchone() is None:
+        if connection.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))).fetchone() is None:
             return
-        aside.keep(connection, wanted.schema, wanted.name, aside.now(connection))
-        connection.execute(sql.SQL("DELETE FROM {}{}").format(wanted.identifier, where))
+        aside.keep(connection, [(table.schema, table.name)], aside.now(connection))
+        connection.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 
-def _not_there(connection: Connection, gateway: Gateway) -> Iterator[Finding]:
-    """Yield declared tables and columns that the host has not made (yet)."""
-    for each in gateway.declared.shared():
-        found = gateway.scope.find(each.schema, each.table)
-        remedy = "Run the firmware's migration on this gateway (for example: flask db upgrade)."
-        if found is None:
-            yield Finding("table_missing", f"The table {each.name} is declared shared and does not exist here.", remedy)
-        elif missing := [column for column in each.columns if column not in found.columns]:
+def _being_copied(connection: Connection) -> Iterator[Finding]:
+    for subscription in channel.TAKES:
+        for name, copied in channel.subscribed(connection, subscription).items():
+            if not copied:
+                yield Finding(
+                    "table_copying",
+                    f"The new table {'.'.join(name)} is not copied yet: a fail-over would miss its rows.",
+                    "Wait for the end of the copy. If it fails, another alarm tells why.", blocking=False)
+
+
+def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
+    """Yield declared columns that the host has not made (yet)."""
+    for each in declared.shared():
+        found = present.find(each.schema, each.table)
+        if found and (missing := [column for column in each.columns if column not in found.columns]):
             yield Finding(
                 "column_missing", f"The table {each.name} is declared with {', '.join(missing)}, and lacks that.",
-                remedy)
-
-
-def unguarded(connection: Connection, scope: Scope) -> list[str]:
-    """Return shared tables and partitions without the guard, quoted: a partition may be new."""
-    tables = scope.shared()
-    rows = connection.execute(
-        _UNGUARDED.encode(), ([each.schema for each in tables], [each.table for each in tables], TRIGGER)
-    ).fetchall()
-    return [name for (name,) in rows]
+                "Run the firmware's migration on this gateway (for example: flask db upgrade).")
 
 
 # What fills --------------------------------------------------------------------------------------------------------
@@ -262,7 +245,7 @@ def _disk(connection: Connection) -> Iterator[Finding]:
 
 
 def last_failure(connection: Connection) -> str:
-    """Return what PostgreSQL logged when an apply worker failed last; "" if that cannot be read.
+    """Return what PostgreSQL logged when a replication worker failed last; "" if that cannot be read.
 
     No catalogue tells it. The log is what each of the server's processes has as its standard error, if that is a file.
     """
@@ -272,24 +255,6 @@ def last_failure(connection: Connection) -> str:
         return ""
     data = one(connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - LOG_READ), LOG_READ)
     return failure_in(bytes(data).decode(errors="replace"))
-
-
-def failure_in(log: str) -> str:
-    """Return the reason of the last failure of an apply worker in a server's log.
-
-    What users wrote is in the log, too: each line is looked at once, whatever is in it.
-    """
-    found = reason = ""
-    for line in log.split("\n"):
-        if line.startswith("\t"):  # goes on with the line before
-            continue
-        if error := _ERROR.search(line):
-            reason = error[1]
-        elif _WORKER.search(line):
-            found, reason = reason or found, ""
-        elif not _BELONGS.search(line):
-            reason = ""
-    return "".join(filter(str.isprintable, found)).strip()[:300]
 
 
 def as_dict(result: Result) -> dict[str, object]:

@@ -73,10 +73,9 @@ def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = 
 
     :param scope: what is shared, in its JSON form; "": nothing is declared.
     """
-    shared = Scope.from_json(scope).shared() if scope else ()
-    names = [(each.schema, each.table) for each in shared]
+    declared = Scope.from_json(scope) if scope else Scope()
     with closing(_superuser(dsn, url)) as connection:
-        return requirements.check(connection, names, checked_addresses(listen))
+        return requirements.check(connection, declared.shared_names(), checked_addresses(listen), declared)
 
 
 def _superuser(dsn: str | None, url: str | None) -> Connection:

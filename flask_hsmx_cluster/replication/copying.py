@@ -17,9 +17,10 @@ from typing import Final
 
 from psycopg import sql
 
-from .database import Connection, one
+from .database import Connection
 from .gateways import Gateways, Snapshot
-from .tables import SharedTable, identifiers, local_columns
+from .rows import Rows, checked_once, identifiers, unchecked
+from .tables import SharedTable, counterparts
 
 #: Pairs of connections.
 WORKERS: Final = 4
@@ -33,18 +34,12 @@ INDEXED_ANEW: Final = 1024
 _PAGES: Final = b"""
 SELECT coalesce(max(pg_relation_size(oid)), 0) / current_setting('block_size')::int,
        coalesce(sum(pg_table_size(oid)), 0)::bigint, coalesce(sum(greatest(reltuples, 0)), 0)::bigint,
-       has_table_privilege(%s, 'SELECT')
-FROM pg_class WHERE relkind = 'r' AND oid IN (SELECT %s::regclass UNION SELECT relid FROM pg_partition_tree(%s))
-"""
-_TYPES: Final = b"""
-SELECT attname::text, atttypid, typnamespace = 'pg_catalog'::regnamespace AND typsend <> 0
-FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = %s::regclass AND attnum > 0
+       has_table_privilege(%s::oid, 'SELECT')
+FROM pg_class WHERE relkind = 'r' AND oid = ANY(%s::oid[])
 """
 _INDEXES: Final = """
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind = 'i'
-AND i.indrelid IN (SELECT name::regclass FROM unnest(%s::text[]) AS name
-                   UNION SELECT relid FROM unnest(%s::text[]) AS name, pg_partition_tree(name::regclass))
+WHERE c.relkind = 'i' AND i.indrelid = ANY(%s::oid[])
 """
 _NOT_READY: Final = f"UPDATE pg_index SET indisready = false, indisvalid = false WHERE indisready AND indisvalid \
 AND indexrelid IN (SELECT c.oid {_INDEXES})"
@@ -65,9 +60,15 @@ class _Range:
     """Rows of one table in some of its pages; all of them if ``pages`` is None, and to the end if its second is."""
 
     table: SharedTable
-    binary: bool
+    here: SharedTable
     pages: tuple[int, int | None] | None
     bytes: int
+
+    @property
+    def binary(self) -> bool:
+        """Whether both gateways have the same types of PostgreSQL's own: these they may pass on as they are."""
+        types = [(self.table.every[name].type, self.here.every[name].type) for name in self.table.columns]
+        return all(there.portable and here.portable and there.base == here.base for there, here in types)
 
 
 class Copy:
@@ -82,35 +83,35 @@ class Copy:
         self._lock = threading.Lock()
         self._stopped = threading.Event()
         self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
-        self._open: dict[SharedTable, int] = {}
-        self._large: list[str] = []
+        self._open: dict[int, int] = {}
+        self._large: list[int] = []
         self._done = Amount()
 
     def plan(self) -> Amount:
         """Cut the tables into ranges; returns what there is to copy, its rows as PostgreSQL estimates them."""
         total, ranges = Amount(tables=len(self._tables)), []
+        peer, ours = self._gateways.peer, counterparts(self._gateways.own, self._tables)
         for table in self._tables:
-            name = table.identifier.as_string(self._gateways.peer)
-            row = self._gateways.peer.execute(_PAGES, (name, name, name)).fetchone()
-            assert row is not None
-            pages, size, rows, whole = row
+            here = ours[table.schema, table.name]
+            oids = [relation.oid for relation in table.relations]
+            pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
+            whole = readable and not checked_once(table, here)  # else one connection copies it
             if pages < INDEXED_ANEW:
-                rows = one(self._gateways.peer, f"SELECT count(*) FROM {name} AS t WHERE {table.rows or 'true'}")
-            else:
-                if not table.rows and not local_columns(self._gateways.own, table):
-                    self._large.append(name)
+                rows = peer.execute(sql.SQL("SELECT count(*) FROM {} AS t").format(Rows(table).source)).fetchall()[0][0]
+            elif not table.rows and not here.local:
+                self._large += (relation.oid for relation in here.relations)
             total.rows += rows
             total.bytes += size
             starts: list[int | None] = [*range(0, pages, RANGE_PAGES)] or [0]
-            binary, parts = self._alike(table, name), len(starts) if whole else 1
+            parts = len(starts) if whole else 1
             for first, last in zip(starts, [*starts[1:], None], strict=True):
                 assert first is not None
-                ranges.append(_Range(table, binary, (first, last) if whole else None, size // parts))
+                ranges.append(_Range(table, here, (first, last) if whole else None, size // parts))
                 if not whole:
                     break
-            self._open[table] = parts
+            self._open[table.oid] = parts
         # The largest table's ranges are begun first, so that no worker is left alone with them at the end.
-        for each in sorted(ranges, key=lambda one: -self._open[one.table]):
+        for each in sorted(ranges, key=lambda one: -self._open[one.table.oid]):
             self._ranges.put(each)
         return total
 
@@ -119,7 +120,7 @@ class Copy:
 
         Where rows or columns are this gateway's own they are kept: the host may write there meanwhile.
         """
-        self._gateways.own.execute(_NOT_READY.encode(), (self._large, self._large))
+        self._gateways.own.execute(_NOT_READY.encode(), (self._large,))
 
     def run(self, snapshot: Snapshot) -> None:
         """Copy. Each range is there as soon as it is complete."""
@@ -153,10 +154,9 @@ class Copy:
             pages = sql.SQL(" AND t.ctid >= {}").format(sql.Literal(f"({first},0)"))  # type: ignore[assignment]
             if last is not None:
                 pages += sql.SQL(" AND t.ctid < {}").format(sql.Literal(f"({last},0)"))  # type: ignore[assignment]
-        query = sql.SQL("COPY (SELECT {} FROM {} AS t WHERE {}{}) TO STDOUT {}").format(
-            identifiers(table.columns), table.identifier, table.condition, pages, how)
+        query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(Rows(table).select(table.columns), pages, how)
         into = sql.SQL("COPY {} ({}) FROM STDIN {}").format(table.identifier, identifiers(table.columns), how)
-        with peer.cursor() as there, own.cursor() as here:
+        with unchecked(own, table, part.here), peer.cursor() as there, own.cursor() as here:
             with there.copy(query) as source, here.copy(into) as target:
                 held = bytearray()
                 for row in source:
@@ -171,26 +171,16 @@ class Copy:
 
     def _count(self, part: _Range, rows: int) -> None:
         with self._lock:
-            self._open[part.table] -= 1
+            self._open[part.table.oid] -= 1
             self._done.rows += rows
             self._done.bytes += part.bytes
-            self._done.tables += not self._open[part.table]
+            self._done.tables += not self._open[part.table.oid]
             self._tell(self._done)
-
-    def _alike(self, table: SharedTable, name: str) -> bool:
-        """Return whether both gateways have the same types of PostgreSQL's own: these they may pass on as they are."""
-        here, there = (
-            {column: (type_id, plain) for column, type_id, plain in connection.execute(_TYPES, (name,)).fetchall()
-             if column in table.columns}
-            for connection in (self._gateways.own, self._gateways.peer)
-        )  # fmt: skip
-        return here == there and all(plain for _, plain in here.values())
 
 
 def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables: Iterable[SharedTable]) -> None:
-    """Make the indexes that were left, by :meth:`Copy.leave_indexes`."""
-    names = [table.identifier.as_string(own) for table in tables]
-    left = own.execute(_LEFT.encode(), (names, names)).fetchall()
+    """Make the indexes of this gateway's tables that :meth:`Copy.leave_indexes` has left."""
+    left = own.execute(_LEFT.encode(), ([relation.oid for table in tables for relation in table.relations],)).fetchall()
 
     def make(index: tuple[str, str]) -> None:
         with open_own() as connection:

@@ -11,6 +11,7 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ..errors import ClusterError
+from .failure import remedy_for, table_in, with_table
 from .names import AGENT_ROLE
 
 Connection = psycopg.Connection[TupleRow]
@@ -20,12 +21,18 @@ CONNECT_TIMEOUT_S = 2
 #: Nor do they fill the server's log: advancing a slot writes three lines each time.
 #: They are a superuser's: a function in the host's schemas with a name of PostgreSQL's own must never be meant.
 SESSION = (
-    "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning -c TimeZone=UTC "
+    "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning "
     "-c search_path=pg_catalog "
     # Compiling a question about the catalogue takes longer than answering it.
     "-c jit=off "
     # A limit that the host has set for its own clients would end each attempt to copy a large database.
-    "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0"
+    "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 "
+    # Nor do the host's other defaults count. Row security is to fail, not to hide rows.
+    r"-c default_transaction_isolation=read\ committed -c default_transaction_read_only=off -c row_security=off "
+    "-c standard_conforming_strings=on -c quote_all_identifiers=off -c array_nulls=on -c xmloption=content "
+    # With these, both servers write every value as the same text.
+    "-c TimeZone=UTC -c DateStyle=ISO,MDY -c IntervalStyle=postgres -c extra_float_digits=1 -c bytea_output=hex "
+    "-c xmlbinary=base64 -c lc_monetary=C"
 )
 QUIET = " -c log_min_messages=fatal"
 #: Parameters of a connection to another machine that is to be given up soon after that one has lost its power.
@@ -72,7 +79,8 @@ def failures(what: str) -> Iterator[None]:
             remedy = "Run `flask cluster database prepare` as root on this gateway."
         raise DatabaseFailure(f"{what}: {line}", remedy) from None
     except psycopg.Error as error:
-        raise DatabaseFailure(f"{what}: {_first_line(error)}", "See PostgreSQL's log.") from None
+        cause = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
+        raise DatabaseFailure(f"{what}: {cause}", remedy_for(cause) or "See PostgreSQL's log.") from None
 
 
 def one(connection: Connection, query: str, *parameters: object) -> Any:

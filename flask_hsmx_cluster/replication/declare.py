@@ -46,24 +46,28 @@ def read(
     metadata: MetaData | None,
     declarations: Mapping[str, Declaration] | None = None,
     rules: tuple[Rule, ...] = RULES,
+    elsewhere: Mapping[str, MetaData] | None = None,
 ) -> Declared:
     """Return the scope of all tables of the metadata, and of those that are only declared.
 
     :param declarations: by ``table`` or ``schema.table``, for tables whose ``info`` says nothing.
+    :param elsewhere: the tables of the host's other databases, by the name of their bind.
     :raises ConfigError: a declaration is malformed or cannot work; names table and field.
     """
-    left = {_full_name(name): _declaration(name, found) for name, found in (declarations or {}).items()}
+    public = {table.name for table in metadata.tables.values() if not table.schema} if metadata is not None else set()
+    left = {_full_name(name, public): _declaration(name, found) for name, found in (declarations or {}).items()}
     if len(left) < len(declarations or {}):
         raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
     pairs = []
     for table in metadata.tables.values() if metadata is not None else ():
         pairs.append((table, _table_scope(table, *_resolve(table, left.pop(name_of(table), None), rules))))
+    apart = tuple(_second_database(elsewhere or {}, left, rules))
     named = tuple(_unknown_table(name, found) for name, found in left.items())
-    scope = Scope(tuple(sorted((*(found for _table, found in pairs), *named), key=lambda found: found.name)))
-    warnings: list[Finding] = []
+    scope = Scope(tuple(sorted((*(found for _table, found in pairs), *named), key=lambda found: found.name)), apart)
+    warnings = list(apart)
     for table, found in pairs:
         if found.kind != "local":
-            _check_key(table, found)
+            warnings.extend(_check_key(table, found))
             _check_local_columns(table, found)
             _check_mirrored(table, found)
             warnings.extend(_unique_warnings(table, found))
@@ -99,10 +103,10 @@ def draws_from_sequence(column: Column[Any]) -> bool:
 # ---- reading declarations ----
 
 
-def _full_name(name: object) -> str:
+def _full_name(name: object, tables: set[str]) -> str:
     if not isinstance(name, str):
         raise ConfigError(f"The scope names a table {name!r:.80}.", "Write its name as text: table or schema.table.")
-    return name if "." in name else f"public.{name}"
+    return name if "." in name and name not in tables else f"public.{name}"
 
 
 def _declaration(table: str, found: object) -> Shared | Local:
@@ -144,6 +148,11 @@ def _resolve(
     return (found, f"rule: {found.why}") if found is not None else (Shared(), NOT_DECLARED)
 
 
+def _columns(table: Table) -> dict[str, Column[Any]]:
+    """Return columns by their names in the database. A model may know them by other keys."""
+    return {column.name: column for column in table.columns}
+
+
 def _local_columns(table: Table, declared: Shared) -> set[str]:
     local = set(declared.local)
     for column in table.columns:
@@ -167,7 +176,7 @@ def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
     pairs = tuple((one, other) for one, other in found.mirrored)
     for field, names in (("key", found.key), ("local", sorted(local)), ("mirrored", sum(pairs, ()))):
         for name in names:
-            if name not in table.columns:
+            if name not in _columns(table):
                 raise ConfigError(f"Table {name_of(table)}, {field}: there is no column {name!r:.80}.",
                                   "Use the column's name in the database.")
     for name in found.key or key:
@@ -176,7 +185,8 @@ def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
     return TableScope(
         schema, table.name, "bulk" if found.bulk else "shared", rows=found.rows,
         columns=tuple(c.name for c in table.columns if c.name not in local and c.computed is None) if local else (),
-        mirrored=pairs, key=tuple(found.key) or key, sequences=tuple(dict.fromkeys(_sequences(table))), why=why)
+        mirrored=pairs, key=tuple(found.key) or key, sequences=tuple(dict.fromkeys(_sequences(table))), why=why,
+        local=tuple(sorted(local)))
 
 
 def _sequences(table: Table) -> Iterator[str]:
@@ -184,6 +194,21 @@ def _sequences(table: Table) -> Iterator[str]:
         if getattr(column.default, "is_sequence", False):
             sequence: Any = column.default
             yield f"{sequence.schema}.{sequence.name}" if sequence.schema else sequence.name
+
+
+def _second_database(
+    elsewhere: Mapping[str, MetaData], left: dict[str, Shared | Local], rules: tuple[Rule, ...]
+) -> Iterator[Finding]:
+    """Yield the tables of other databases that are not local, and take their declarations from those that are left."""
+    for bind, metadata in elsewhere.items():
+        for table in metadata.tables.values():
+            found, why = _resolve(table, left.pop(name_of(table), None), rules)
+            if isinstance(found, Shared):
+                yield Finding(
+                    "second_database",
+                    f"Table {name_of(table)} is in the database of the bind {bind!r:.80}. Only one database is "
+                    "replicated: its rows would be missing after a fail-over.",
+                    "Move it into the shared database, or declare it local.", name_of(table), why != NOT_DECLARED)
 
 
 def _unknown_table(name: str, found: Shared | Local) -> TableScope:
@@ -225,17 +250,19 @@ def _identifies(index: Index) -> bool:
     return not expressions and index.dialect_options["postgresql"]["where"] is None
 
 
-def _check_key(table: Table, found: TableScope) -> None:
+def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:
     if not found.key:
-        raise _refuse(table, "key", "a shared table without primary key: no UPDATE or DELETE could be published.",
-                      "Give it a primary key, or declare it local.")
+        yield Finding(
+            "no_primary_key",
+            f"Table {name_of(table)} has no primary key. The passive gateway may read the whole table for each row "
+            "that is updated or deleted.", "Give it a primary key if it grows large.", found.name, blocking=False)
     if found.key == tuple(column.name for column in table.primary_key):
         return
     if frozenset(found.key) not in _unique_sets(table, plain=True):
         raise _refuse(table, "key", f"({', '.join(found.key)}) is not the columns of a unique constraint.",
                       "Add UniqueConstraint(...) with exactly these columns, not deferrable.")
     for name in found.key:
-        if table.columns[name].nullable:
+        if _columns(table)[name].nullable:
             raise _refuse(table, "key", f"the column {name!r} may be empty.", "Make it NOT NULL.")
 
 
@@ -256,7 +283,7 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
 def _check_mirrored(table: Table, found: TableScope) -> None:
     uniques = set(_unique_sets(table))
     for pair in found.mirrored:
-        one, other = (table.columns[name] for name in pair)
+        one, other = (_columns(table)[name] for name in pair)
         both = f"{one.name}, {other.name}"
         if type_text(one) != type_text(other):
             raise _refuse(table, "mirrored", f"{both} have the types {type_text(one)} and {type_text(other)}.",
@@ -288,7 +315,7 @@ def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
     for names in sorted(_unique_sets(table), key=sorted):
         if telling <= names:
             continue
-        if any(draws_from_sequence(table.columns[name]) for name in names):
+        if any(draws_from_sequence(_columns(table)[name]) for name in names):
             raise _refuse(
                 table, "rows", f"({', '.join(sorted(names))}) is unique and numbered by each gateway: a shared row "
                 "would meet a local one of the same number, and stop the replication.",

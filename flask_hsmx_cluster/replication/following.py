@@ -15,6 +15,7 @@ from .database import Connection, connect, one
 from .gateways import Gateways
 from .promotion import Fork
 from .scope import Scope
+from .tables import SchemaMismatch
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +54,7 @@ class Other:
     :param dsn: how our server reaches the other gateway's database.
     :param here: how this process does.
     :param fork: where its data parted from ours, see :meth:`.replicator.Replicator.fork`.
+    :param stalled: subscriptions whose rows are to be replaced, see :mod:`.stall`.
     """
 
     own_id: str
@@ -60,6 +62,7 @@ class Other:
     dsn: str = field(repr=False)
     here: str = field(repr=False)
     fork: dict[str, Any]
+    stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
         """Open one more connection of this process."""
@@ -112,7 +115,7 @@ class Following:
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
                 self._require_same(own, peer)
                 if one(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
-                    self._rejoin(gateways, other.fork, progress)
+                    self._rejoin(gateways, other, progress)
                 else:
                     progress.copying = True
                     forming.first_copy(gateways, self._scope(), other.fork["system"], progress)
@@ -120,16 +123,20 @@ class Following:
             progress.step = ""
             self._trouble.over()
         except ClusterError as error:
+            if other.stalled and isinstance(error, SchemaMismatch):  # the worker's own alarm tells of it
+                progress.step = ""
+                return
             progress.error, progress.remedy = error.message, error.remedy
             self._trouble.failed(f"The other gateway cannot be followed yet: {error.message}")
         except Exception as error:
             progress.error = str(error).strip().splitlines()[0] if str(error).strip() else type(error).__name__
             self._trouble.failed(f"The other gateway cannot be followed yet: {progress.error}", unexpected=True)
 
-    def _rejoin(self, gateways: Gateways, fork: dict[str, Any], progress: Progress) -> None:
-        scope = self._scope()
+    def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
+        scope, fork = self._scope(), other.fork
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
-        done = rejoin.rejoin(gateways, scope, where, progress=lambda step: setattr(progress, "step", step.text))
+        done = rejoin.rejoin(gateways, scope, where, stalled=other.stalled,
+                             progress=lambda step: setattr(progress, "step", step.text))
         progress.rejoined = {
             "ways": done.ways, "reasons": done.reasons, "kept": done.kept, "replaced": done.replaced,
             "seconds": round(done.seconds, 3),

@@ -14,9 +14,10 @@ from . import aside, channel, followed, lives
 from .copying import Amount, Copy, complete_indexes, left_s
 from .database import Connection, DatabaseFailure, failures, one
 from .gateways import Gateways, snapshot, wait_for_flush
-from .names import SCHEMA, slot_name
+from .names import PUBLICATIONS, SCHEMA, slot_name
+from .rows import Rows
 from .scope import Scope
-from .tables import SharedTable, local_columns, shared_tables
+from .tables import SharedTable, counterparts, shared_tables
 
 if TYPE_CHECKING:
     from .following import Progress
@@ -43,8 +44,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
     own, peer = gateways.own, gateways.peer
     publications = [name for each in channel.subscriptions(scope) for name in channel.TAKES[each]]
     tables = list(shared_tables(peer, publications, scope).values())
-    for each in tables:
-        local_columns(own, each)
+    ours = list(counterparts(own, tables).values())
     channel.forget_subscriptions(own)
     # They would keep all that is written by the copy; it is nobody's change.
     channel.drop_all_slots(own)
@@ -69,7 +69,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             copy = Copy(gateways, tables, tell)
             total = copy.plan()
             progress.total, progress.total_bytes, progress.tables = total.rows, total.bytes, total.tables
-            _clear(gateways, tables)
+            _clear(gateways, ours)
             copy.leave_indexes()
             copy.run(seen)
             wait_for_flush(peer, seen.position)
@@ -79,7 +79,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             "End it, or wait for its end; the copy is begun again by itself.",
         ) from None
     progress.step, progress.left_s = "makes the indexes of the copied data", None
-    complete_indexes(own, gateways.open_own, tables)
+    complete_indexes(own, gateways.open_own, ours)
     channel.make_slots(own, scope, gateways.peer_id)
     for name in channel.subscriptions(scope):
         channel.advance_origin(own, name, seen.position)
@@ -92,8 +92,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
 
 def repair(own: Connection, open_own: Callable[[], Connection]) -> None:
     """After an interrupted first copy that is not to be repeated: make what it left undone of the tables."""
-    publications = [name for names in channel.TAKES.values() for name in names]
-    complete_indexes(own, open_own, shared_tables(own, publications).values())
+    complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
 
 
 def _set_aside(own: Connection, tables: Iterable[SharedTable]) -> None:
@@ -102,9 +101,7 @@ def _set_aside(own: Connection, tables: Iterable[SharedTable]) -> None:
         return
     with own.transaction():
         aside.begin_anew(own)  # of a cluster that it has left, perhaps
-        for each in tables:
-            if each.schema != SCHEMA:
-                aside.keep(own, each.schema, each.name)
+        aside.keep(own, [(each.schema, each.name) for each in tables if each.schema != SCHEMA])
         own.execute(_COPYING)
 
 
@@ -113,7 +110,7 @@ def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     own, left = gateways.own, list(tables)
     with contextlib.suppress(psycopg.errors.FeatureNotSupported), own.transaction():  # a local table refers to one
         own.execute("SET LOCAL session_replication_role = replica")
-        whole = sql.SQL(", ").join(each.identifier for each in tables if not each.rows)
+        whole = sql.SQL(", ").join(each.only for each in tables if not each.rows)
         own.execute(sql.SQL("TRUNCATE {}").format(whole))
         left = [each for each in tables if each.rows]
     # Those that an interrupted copy has left: without them PostgreSQL refuses to delete from a published table.
@@ -121,4 +118,4 @@ def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     with own.transaction():
         own.execute("SET LOCAL session_replication_role = replica")
         for each in left:
-            own.execute(sql.SQL("DELETE FROM {} WHERE {}").format(each.identifier, each.condition))
+            own.execute(sql.SQL("DELETE FROM {} WHERE {}").format(each.only, Rows(each).condition))

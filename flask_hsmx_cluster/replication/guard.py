@@ -14,9 +14,12 @@ from dataclasses import dataclass
 
 from psycopg import sql
 
+from . import catalogue
 from .database import Connection, failures, table
+from .names import SEQUENCE_TRIGGER
 from .schema import SERVER
-from .scope import Scope, TableScope
+from .scope import Scope
+from .tables import Relation, SharedTable
 
 #: The trigger on every guarded table.
 TRIGGER = "hsmx_cluster_guard"
@@ -46,17 +49,17 @@ _BRAKE = b"""
 SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs', %s),
     setval('hsmx_cluster.unhindered', %s)
 FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
-_PARTS = b"SELECT n.nspname, c.relname FROM pg_partition_tree(%s::regclass) AS part \
-JOIN pg_class c ON c.oid = part.relid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE part.level > 0"
+#: Tables that inherit from one that has no guard: a statement on that one fires no statement trigger of theirs.
+_HEIRS = b"SELECT inhrelid FROM pg_inherits WHERE inhparent <> ALL(%s::oid[])"
 _FOUND = b"""SELECT n.nspname::text, c.relname::text, t.tgname::text,
     CASE p.pronamespace WHEN to_regnamespace('hsmx_cluster') THEN p.proname::text ELSE '' END,
     CASE WHEN t.tgenabled IN ('O', 'A') AND t.tgqual IS NULL THEN t.tgtype::int ELSE 0 END,
     ARRAY(SELECT a.attname::text FROM pg_attribute a
-          WHERE a.attrelid = c.oid AND a.attnum = ANY(t.tgattr::int2[]) ORDER BY a.attname),
-    encode(t.tgargs, 'hex')
+          WHERE a.attrelid = c.oid AND a.attnum = ANY(t.tgattr::int2[])),
+    convert_from(rtrim(t.tgargs, decode('00', 'hex')), getdatabaseencoding())
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 JOIN pg_proc p ON p.oid = t.tgfoid
-WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s)"""
+WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND t.tgname <> %s"""
 
 
 def grant(connection: Connection, term: int, until_s: float) -> None:
@@ -132,22 +135,21 @@ def arm(connection: Connection, scope: Scope) -> None:
 
     What is as it should be is not touched: a long reader there holds up nothing.
 
-    :raises DatabaseFailure: a table is missing, or is not ours to guard.
+    :raises DatabaseFailure: a table is not ours to guard.
     """
     with failures("The guard cannot be put on the shared tables"), connection.transaction():
-        wanted: list[_Trigger] = []
-        for one in scope.shared():
-            partitions = _partitions(connection, one)
-            wanted += _triggers(one, one.schema, one.table)
-            for schema, name in partitions:
-                wanted += _triggers(one, schema, name, partition=True)
-            if partitions and one.truncates:
-                wanted += _truncated_whole(one, partitions)
+        wanted = list(_wanted(connection, scope))
         found = {each.place: each for each in _found(connection)}
         _drop(connection, set(found) - {each.place for each in wanted})
         for each in wanted:
             if found.get(each.place) != each:
                 connection.execute(each.make())
+
+
+def unguarded(connection: Connection, scope: Scope) -> list[str]:
+    """Return the shared tables and partitions whose guard is not as it should be."""
+    found = set(_found(connection))
+    return sorted({f"{each.schema}.{each.table}" for each in _wanted(connection, scope) if each not in found})
 
 
 def disarm(connection: Connection) -> None:
@@ -156,9 +158,9 @@ def disarm(connection: Connection) -> None:
 
 
 def _found(connection: Connection) -> Iterator[_Trigger]:
-    for schema, name, trigger, function, kind, columns, arguments in connection.execute(_FOUND, (TRIGGER,)).fetchall():
-        rows = bytes.fromhex(arguments).removesuffix(b"\0").decode()
-        yield _Trigger(schema, name, trigger, function, kind, tuple(columns), rows)
+    found = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
+    for schema, name, trigger, function, kind, columns, rows in found:
+        yield _Trigger(schema, name, trigger, function, kind, tuple(sorted(columns)), rows)
 
 
 def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> None:
@@ -168,33 +170,41 @@ def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> Non
         )
 
 
-def _partitions(connection: Connection, scope: TableScope) -> list[tuple[str, str]]:
-    name = table(scope.schema, scope.table).as_string(connection)
-    return [(schema, part) for schema, part in connection.execute(_PARTS, (name,)).fetchall()]
+def _wanted(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
+    tables = catalogue.tables_of(connection, scope)
+    guarded = [relation.oid for each in tables for relation in each.relations]
+    heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
+    for each in tables:
+        for relation in each.relations:
+            yield from _triggers(each, relation, each.rows or ("true" if each.oid in heirs else ""))
+        if each.partitions and not each.rows:
+            yield from _truncated_whole(each)
 
 
-def _triggers(scope: TableScope, schema: str, name: str, partition: bool = False) -> Iterator[_Trigger]:
-    """Yield what guards one table: its shared columns, and if only some rows are shared, these.
+def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
+    """Yield what guards a table, or one of its partitions.
 
-    :param partition: triggers for rows come from the parent, those for statements do not.
+    :param rows: the condition, if each row is asked. Partitions inherit triggers for rows, but none for statements.
     """
-    columns = tuple(sorted(scope.columns))
-    change = _INSERT | _UPDATE | _DELETE
-    if scope.rows and not partition:
-        yield _Trigger(schema, name, TRIGGER, "guard_row", _ROW | change, columns, scope.rows)
-    if scope.rows:
-        yield _Trigger(schema, name, f"{TRIGGER}_truncate", "guard", _BEFORE | _TRUNCATE)
-    else:
-        yield _Trigger(schema, name, TRIGGER, "guard", _BEFORE | change | _TRUNCATE, columns)
+    place, change = (relation.schema, relation.name), _INSERT | _UPDATE | _DELETE
+    columns = tuple(sorted(shared.columns)) if shared.wanted.columns else ()
+    if not rows:
+        yield _Trigger(*place, TRIGGER, "guard", _BEFORE | change | _TRUNCATE, columns)
+        return
+    if relation is shared:
+        yield _Trigger(*place, TRIGGER, "guard_row", _ROW | change, columns, rows)
+    yield _Trigger(*place, f"{TRIGGER}_truncate", "guard", _BEFORE | _TRUNCATE)
+    if shared.rows and not relation.partitioned:
+        yield _Trigger(*place, f"{TRIGGER}_truncate_rows", "delete_rows", _BEFORE | _TRUNCATE)
 
 
-def _truncated_whole(scope: TableScope, partitions: Iterable[tuple[str, str]]) -> Iterator[_Trigger]:
+def _truncated_whole(shared: SharedTable) -> Iterator[_Trigger]:
     """Yield what refuses to truncate some partitions only: PostgreSQL publishes no more than a TRUNCATE of the whole.
 
     The table tells before anything is truncated, its partitions ask afterwards: so the order in which a statement names
     them, or comes to them by CASCADE, does not matter.
     """
     name, function = f"{TRIGGER}_whole", "guard_whole"
-    yield _Trigger(scope.schema, scope.table, name, function, _BEFORE | _TRUNCATE)
-    for schema, partition in partitions:
-        yield _Trigger(schema, partition, name, function, _TRUNCATE)
+    yield _Trigger(shared.schema, shared.name, name, function, _BEFORE | _TRUNCATE)
+    for partition in shared.partitions:
+        yield _Trigger(partition.schema, partition.name, name, function, _TRUNCATE)

@@ -7,7 +7,7 @@ gateway may have more than the active one, never less: it is migrated first.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from ..errors import Finding
@@ -15,8 +15,8 @@ from .scope import MAX_COLUMNS, digest
 
 #: Types whose values all fit into those after them.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
-#: Longest text in a layout that another gateway tells, and most constraints of a table.
-_MAX_TEXT, _MAX_CONSTRAINTS = 2000, 200
+#: Longest text in a layout that another gateway tells, and most constraints and values of enums of a table.
+_MAX_TEXT, _MAX_CONSTRAINTS, _MAX_LABELS = 2000, 200, 2000
 
 
 @dataclass(frozen=True)
@@ -45,12 +45,14 @@ class Layout:
     :param name: schema and table with a dot between them.
     :param key: columns that identify a row for the replication; () if the whole row does, or nothing.
     :param constraints: definitions of unique indexes and checks, without their names.
+    :param labels: the values of its enums, each after its column's name.
     """
 
     name: str
     columns: tuple[Column, ...]
     key: tuple[str, ...] = ()
     constraints: tuple[str, ...] = ()
+    labels: tuple[tuple[str, str], ...] = ()
 
     def digest(self) -> str:
         """Return what stands for all that must agree: columns that each gateway keeps for itself do not count."""
@@ -58,7 +60,11 @@ class Layout:
         return digest({**told, "columns": sorted((one for one in told["columns"] if one["travels"]), key=_name)})
 
     def to_dict(self) -> dict[str, Any]:
-        return asdict(self)
+        """Return the form that is told to the other gateway, within the limits of :meth:`from_dict`."""
+        told = asdict(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS]))
+        if not 0 < len(self.labels) <= _MAX_LABELS:
+            del told["labels"]
+        return told
 
     @classmethod
     def from_dict(cls, data: Any) -> Layout:
@@ -68,8 +74,10 @@ class Layout:
         """
         try:
             columns = tuple(Column(**one) for one in data["columns"][: MAX_COLUMNS + 1])
-            found = cls(data["name"], columns, tuple(data["key"]), tuple(data["constraints"][: _MAX_CONSTRAINTS + 1]))
-            texts = [found.name, *found.key, *found.constraints]
+            labels = tuple((column, label) for column, label in data.get("labels", ())[:_MAX_LABELS])
+            constraints = tuple(data["constraints"][: _MAX_CONSTRAINTS + 1])
+            found = cls(data["name"], columns, tuple(data["key"]), constraints, labels)
+            texts = [found.name, *found.key, *found.constraints, *(text for pair in labels for text in pair)]
             texts += [text for one in columns for text in (one.name, one.type)]
             flags = [flag for one in columns for flag in (one.travels, one.required, one.filled, one.generated)]
         except (KeyError, TypeError, AttributeError) as error:
@@ -81,6 +89,13 @@ class Layout:
         if not all(type(flag) is bool for flag in flags):
             raise ValueError("a layout is malformed: flag")
         return found
+
+
+def one_line(text: str) -> str:
+    """Return a text as a layout has it. One that is long, or has several lines, is cut and told apart by a digest."""
+    if len(text) <= _MAX_TEXT and text.isprintable():
+        return text
+    return f"{''.join(each if each.isprintable() else ' ' for each in text[:200])}… {digest(text)}"
 
 
 def differences(
@@ -127,6 +142,7 @@ class _Pair:
                 yield from self._more(here)
         yield from self._identity()
         yield from self._constraints()
+        yield from self._labels()
 
     def _missing(self) -> Iterator[Finding]:
         if missing := [name for name in self._sent if name not in self._here]:
@@ -160,19 +176,35 @@ class _Pair:
                 "schema_column_required",
                 f"The column {name} of {self._p} may not be empty and has no default; {self._a} does not send it.",
                 "Give it a default in the database (server_default), or let it be empty.")
+        elif here.filled and not here.generated and not self._passive.key:
+            yield Finding(
+                "schema_column_more",
+                f"The column {name} has a default and exists on {self._p} only. The table has no key, so {self._p} "
+                "does not find the rows that are updated or deleted.", f"Migrate {self._a} too, now.")
         elif here.travels and not here.generated:
             yield Finding(
                 "schema_column_more", f"The column {name} exists on {self._p} only.",
                 f"Migrate {self._a} too: after a fail-over it could not follow.", blocking=False)
 
     def _identity(self) -> Iterator[Finding]:
-        # An active gateway without a key sends whole rows; that it has none is told elsewhere.
+        # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
             keys = [", ".join(key) or "nothing" for key in (self._active.key, self._passive.key)]
             yield Finding(
                 "schema_key_differs",
                 f"A row of {self._active.name} is known by {keys[0]} on {self._a} and by {keys[1]} on {self._p}.",
                 f"Give both the same key; {migrate(self._p)}")
+
+    def _labels(self) -> Iterator[Finding]:
+        here = set(self._passive.labels)
+        enums = {column for column, _ in here}
+        if missing := [(column, label) for column, label in self._active.labels
+                       if column in enums and (column, label) not in here]:
+            column, label = missing[0]
+            yield Finding(
+                "schema_column_differs",
+                f"The column {self._active.name}.{column} may be {label!r} on {self._a} and not on {self._p}.",
+                migrate(self._p))
 
     def _constraints(self) -> Iterator[Finding]:
         if more := [one for one in self._passive.constraints if one not in self._active.constraints]:

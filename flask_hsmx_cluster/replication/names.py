@@ -12,6 +12,7 @@ PUBLICATION = "hsmx_cluster"
 PUBLICATION_ROWS = "hsmx_cluster_rows"
 #: What may lag.
 PUBLICATION_BULK = "hsmx_cluster_bulk"
+PUBLICATIONS = (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK)
 #: Subscriptions; also the names (``application_name``) by which the publisher knows its consumers.
 SUBSCRIPTION = "hsmx_cluster"
 SUBSCRIPTION_BULK = "hsmx_cluster_bulk"
@@ -23,6 +24,8 @@ WAITS = "hsmx_cluster_waits"
 FOLLOWING = "hsmx_cluster following"
 #: A synchronous standby that never comes: while it is set, no commit is acknowledged (rule 5).
 NOBODY = "hsmx_cluster_nobody"
+#: Writes the positions of sequences with the rows. It is named like the guard, so that version 0.1 removes it.
+SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
 AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
 #: Owns the subscriptions: apply workers have its rights.

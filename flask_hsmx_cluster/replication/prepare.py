@@ -25,6 +25,7 @@ from .credentials import Credentials
 from .database import CONNECT_TIMEOUT_S, Connection, DatabaseFailure, failures, one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .requirements import (
+    RECEIVER_TIMEOUT,
     ROLE_SETTINGS,
     SERVER_CERTIFICATE,
     SERVER_KEY,
@@ -45,7 +46,8 @@ RELOAD_TIMEOUT_S = 5.0
 # What each role may do. The agent's rights are explained in docs/database.md.
 _ROLES = {
     AGENT_ROLE: "LOGIN SUPERUSER",
-    PEER_ROLE: "LOGIN REPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
+    # Row security would hide rows from a copy. The log, which it may read anyway, has them all.
+    PEER_ROLE: "LOGIN REPLICATION BYPASSRLS NOSUPERUSER NOCREATEROLE NOCREATEDB",
     # A worker has to log in, and refuses tables with row security to whom it applies. Clients are let in by nothing.
     APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
 }
@@ -102,6 +104,14 @@ def prepare(
                               f"{PEER_ROLE} from no address until the gateways are paired"))
     dsn = _login(connection, database, stored, changes)
     return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
+
+
+def bring_up_to_date(connection: Connection) -> None:
+    """Correct what a former version has prepared otherwise. Nothing of it needs a restart."""
+    make_roles(connection, [])
+    if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
+        alter(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
+        connection.execute("SELECT pg_reload_conf()")
 
 
 # ---- certificate ----
@@ -209,7 +219,7 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
     """Make the cluster's roles, or give them the rights that they need."""
     right = {
         AGENT_ROLE: "rolcanlogin AND rolsuper",
-        PEER_ROLE: "rolcanlogin AND rolreplication AND NOT (rolsuper OR rolcreaterole OR rolcreatedb)",
+        PEER_ROLE: "rolcanlogin AND rolreplication AND rolbypassrls AND NOT (rolsuper OR rolcreaterole OR rolcreatedb)",
         APPLY_ROLE: "rolcanlogin AND rolbypassrls "
         "AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
     }

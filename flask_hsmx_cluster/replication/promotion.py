@@ -141,11 +141,14 @@ def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
 
 
 def rehearse(connection: Connection, sequences: Sequences) -> None:
-    """On a passive gateway, every second: let what takes long to plan be planned, on the connection that promotes."""
+    """On a passive gateway, every second, on the connection that promotes: keep the sequences ahead.
+
+    What takes long to plan is planned that way.
+    """
     with failures("The database cannot be made ready for a take-over"):
         for statement in (_COPYING, _FOLLOWING, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
-        sequences.rehearse(connection)
+        sequences.keep_ahead(connection)
 
 
 def _end(connection: Connection, sessions: bytes) -> None:

@@ -17,6 +17,7 @@ from uuid import UUID, uuid4
 
 from psycopg.types.json import Jsonb
 
+from .changes import Changes, peek
 from .database import Connection, failures, one
 from .names import SCHEMA
 from .pgoutput import (
@@ -35,7 +36,7 @@ from .pgoutput import (
     int_to_lsn,
     lsn_to_int,
 )
-from .tables import Name, canonical, shared_tables
+from .tables import shared_tables
 
 Operation = Literal["insert", "update", "delete", "truncate"]
 State = Literal["kept", "reapplied", "discarded"]
@@ -52,10 +53,6 @@ WRITE_BYTES: Final = 16 << 20
 #: Rows that are held in memory when they are shown.
 SHOW: Final = 5
 
-_PEEK: Final = """
-SELECT data FROM pg_logical_slot_peek_binary_changes(
-    %s, %s, NULL, 'proto_version', '1', 'publication_names', %s)
-"""
 #: A commit that brings the log to the disk, and where its record ends.
 _FLUSH: Final = "SELECT pg_logical_emit_message(true, 'hsmx_cluster', '')::text"
 _KNOWN: Final = b"SELECT DISTINCT xid, committed_at FROM hsmx_cluster.quarantine WHERE source_node = %s"
@@ -71,8 +68,8 @@ _DIRTY: Final = b"""
 INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name, key)
 SELECT DISTINCT batch, schema_name, table_name, each.key
 FROM hsmx_cluster.quarantine, LATERAL (
-    SELECT key UNION SELECT jsonb_object_agg(name, new_row -> name) FROM jsonb_object_keys(key) AS name
-    WHERE operation = 'update' HAVING count(*) > 0) AS each (key)
+    SELECT key UNION SELECT jsonb_object_agg(name, coalesce(new_row -> name, key -> name))
+    FROM jsonb_object_keys(key) AS name WHERE operation = 'update' HAVING count(*) > 0) AS each (key)
 WHERE batch = %s
 """
 _COLUMNS = "id, batch, source_node, term, end_lsn::text, committed_at, kept_at, schema_name, table_name, operation, \
@@ -184,7 +181,6 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
     :raises MalformedMessage: the slot's content cannot be read, or the fork position is none of our transactions' ends.
     """
     batch = uuid4()
-    canonical(own)
     with failures("The quarantine cannot be written"), ExitStack() as stack:
         own.execute("SET synchronous_commit = local")
         # Without a bound a slot is read up to where the log is on the disk. That may be amid a record, and then the
@@ -197,9 +193,8 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
             cursor.itersize = FETCH
-            cursor.execute(_PEEK, (slot.name, upto, ",".join(slot.publications)))
-            keys = {name: each.key for name, each in shared_tables(own, slot.publications).items()}
-            writer = _Writer(own, batch, source, keys, known)
+            cursor.execute(peek(slot.name, upto, slot.publications))
+            writer = _Writer(own, batch, source, Changes(shared_tables(own, slot.publications).values()), known)
             stream = (data for (data,) in cursor)
             writer.take(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
             transactions += writer.transactions
@@ -212,14 +207,13 @@ class _Writer:
     """Writes the changes of one slot that are to be kept."""
 
     def __init__(
-        self, own: Connection, batch: UUID, source: Source, keys: Mapping[Name, tuple[str, ...]],
-        known: set[tuple[int, datetime]],
+        self, own: Connection, batch: UUID, source: Source, changes: Changes, known: set[tuple[int, datetime]]
     ) -> None:
         self.transactions = self.rows = 0
         self._own = own
         self._batch = batch
         self._source = source
-        self._keys = keys
+        self._changes = changes
         self._known = known
         self._waiting: list[list[Any]] = []
         self._size = 0
@@ -251,10 +245,12 @@ class _Writer:
 
     def _change(self, change: Change, begin: Begin) -> None:
         for relation in change.relations if isinstance(change, Truncate) else (change.relation,):
-            values = _values(change, relation, self._keys.get((relation.schema, relation.table)))
+            table = self._changes.table(relation)
+            name = (table.schema, table.name) if table else (relation.schema, relation.table)
+            values = _values(change, relation, table.key if table else None)
             self._waiting.append([
                 self._batch, self._source.node, self._source.term, begin.xid, _UNKNOWN_END, begin.committed_at,
-                relation.schema, relation.table, *values, "",
+                *name, *values, "",
             ])  # fmt: skip
             self._size += sum(len(value) for row in values[1:] if row for value in row.obj.values() if value)
         if len(self._waiting) >= WRITE_ROWS or self._size >= WRITE_BYTES:

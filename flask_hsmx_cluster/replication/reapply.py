@@ -20,10 +20,12 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ..errors import DataConflict, RequestRefused
-from .database import Connection, failures, table
+from . import search_path
+from .database import Connection, failures
 from .quarantine import QuarantinedRow, Values, row
+from .rows import identifiers, listed, text
 from .scope import Scope
-from .tables import canonical, identifiers
+from .tables import Wanted, describe
 
 #: Characters of what a row may be for a change of it to fit; they are held in memory.
 BASES_SIZE = 16 << 20
@@ -41,10 +43,6 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "rule": ("{row} breaks a rule of the table: {detail}", "Enter the row again with allowed values."),
     "schema": ("{row} does not fit the table any more: {detail}", "Export the row and enter it again."),
 }
-_TYPES = b"""
-SELECT a.attname, format_type(a.atttypid, a.atttypmod) FROM pg_attribute a
-WHERE a.attrelid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum
-"""
 _EARLIER = b"""
 SELECT operation, new_row, old_row, note FROM (
     SELECT * FROM hsmx_cluster.quarantine WHERE key = %(key)s AND id <= %(id)s
@@ -55,12 +53,6 @@ SELECT operation, new_row, old_row, note FROM (
 ) AS earlier
 WHERE batch = %(batch)s AND schema_name = %(schema)s AND table_name = %(table)s
 ORDER BY id
-"""
-_UNIQUE_COLUMNS = b"""
-SELECT ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) AS k (attnum)
-             JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum)
-FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname = %s AND c.relname = %s
 """
 
 #: ``note`` of rows that the other gateway changed as well before the two met again: what a change was based on is gone.
@@ -132,12 +124,9 @@ def make(
     else:
         swap = declared.as_peer_sees
     kept = replace(kept, new_row=kept.new_row and swap(kept.new_row), old_row=kept.old_row and swap(kept.old_row))
-    canonical(active)
     with failures("The change cannot be made again"):
         change = _Change(active, kept, list(map(swap, wanted.bases)), overwrite, seen)
         with change.constraints(), active.transaction():
-            # The host's triggers are fired, as if it had written: they may name their tables without a schema.
-            active.execute("SELECT set_config('search_path', quote_ident(%s) || ', public', true)", (kept.schema_name,))
             change.make()
 
 
@@ -197,12 +186,17 @@ class _Change:
         self._bases = bases
         self._overwrite = overwrite
         self._seen = seen
-        self._table = table(kept.schema_name, kept.table_name)
-        self._types: dict[str, str] = dict(active.execute(_TYPES, (self._table.as_string(active),)).fetchall())
-        if missing := sorted({*(kept.key or {}), *(kept.new_row or {})} - set(self._types)):
-            raise self._conflict("schema", detail=f"no {', '.join(missing)}" if self._types else "the table is gone")
+        table = describe(active, [Wanted(kept.schema_name, kept.table_name)]).get((kept.schema_name, kept.table_name))
+        if table is None:
+            raise self._conflict("schema", detail="the table is gone")
+        if missing := sorted({*(kept.key or {}), *(kept.new_row or {})} - set(table.columns)):
+            raise self._conflict("schema", detail=f"no {', '.join(missing)}")
+        self._table = table
 
     def make(self) -> None:
+        # The host's triggers are fired, as if it had written: they may name their tables without a schema.
+        path = identifiers(search_path.of_table(self._active, self._table.oid))
+        self._active.execute(sql.SQL("SET LOCAL search_path = {}").format(path))
         kept, key = self._kept, self._kept.key or {}
         present = self._find(key)
         if kept.operation == "delete":
@@ -248,13 +242,8 @@ class _Change:
 
     def _find(self, values: Values) -> _Present | None:
         """Return the row that has these values, locked."""
-        condition = sql.SQL(" AND ").join(
-            sql.SQL("{} IS NULL").format(sql.Identifier(name)) if value is None else
-            sql.SQL("{} = {}").format(sql.Identifier(name), self._value(name, value)) for name, value in values.items()
-        )
         query = sql.SQL("SELECT tableoid, ctid::text, {} FROM {} WHERE {} LIMIT 1 FOR UPDATE").format(
-            identifiers(self._types), self._table, condition
-        )
+            identifiers(self._table.columns), self._table.only, sql.SQL(" AND ").join(map(self._has, values.items())))
         with self._active.cursor() as cursor:
             cursor.execute(query)
             result = cursor.pgresult
@@ -263,14 +252,16 @@ class _Change:
             # Read as PostgreSQL writes it: that is the form in which the quarantine has it.
             raw = [result.get_value(0, column) for column in range(result.nfields)]
         texts = [None if value is None else value.decode() for value in raw]
-        return _Present((int(texts[0] or 0), texts[1] or ""), dict(zip(self._types, texts[2:], strict=True)))
+        return _Present((int(texts[0] or 0), texts[1] or ""), dict(zip(self._table.columns, texts[2:], strict=True)))
 
     def _insert(self, new: Values) -> None:
-        self._execute("INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({values})", values=new)
+        self._execute("INSERT INTO {into} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({values})", values=new)
 
     def _update(self, present: _Present, new: Values) -> None:
-        changed = {name: value for name, value in new.items() if present.values.get(name) != value}
-        self._execute("UPDATE {table} SET ({columns}) = ROW ({values}) WHERE {where}", present, changed)
+        changed = {name: value for name, value in new.items()
+                   if present.values.get(name) != value and not self._table.every[name].fixed}
+        if changed:
+            self._execute("UPDATE {table} SET ({columns}) = ROW ({values}) WHERE {where}", present, changed)
 
     def _execute(self, statement: str, present: _Present | None = None, values: Values | None = None) -> None:
         values = values or {}
@@ -278,22 +269,25 @@ class _Change:
         if present is not None:
             where = sql.SQL("tableoid = {} AND ctid = {}::tid").format(*map(sql.Literal, present.where))
         self._active.execute(sql.SQL(statement).format(
-            table=self._table, columns=identifiers(values), where=where,
-            values=sql.SQL(", ").join(self._value(name, value) for name, value in values.items()),
+            table=self._table.only, into=self._table.identifier, columns=identifiers(values), where=where,
+            values=listed(map(sql.Literal, values.values())),
         ))  # fmt: skip
 
-    def _value(self, name: str, value: str | None) -> sql.Composed:
-        # The type's name comes from the catalogue, quoted where needed.
-        return sql.SQL("{}::{}").format(sql.Literal(value), sql.SQL(self._types[name]))
+    def _has(self, pair: tuple[str, str | None]) -> sql.Composed:
+        """Return the condition that a column has a value. Only that of a unique index is sure to have an operator."""
+        name, value = pair
+        column, kind = sql.Identifier(name), self._table.every[name].type
+        if value is None or not any(index.unique and name in index.columns for index in self._table.indexes):
+            return sql.SQL("{} IS NOT DISTINCT FROM {}").format(text(column), value)
+        return sql.SQL("{} {} {}").format(kind.operand(column), kind.operator("="), kind.cast(sql.Literal(value)))
 
     def _holder(self, error: psycopg.Error) -> _Present | None:
         """Return the row that has the unique value already."""
-        names = (error.diag.schema_name, error.diag.constraint_name)
-        found = self._active.execute(_UNIQUE_COLUMNS, names).fetchone()
         new = self._kept.new_row or {}
-        if found is None or not found[0] or not set(found[0]) <= set(new):
-            return None
-        return self._find({name: new[name] for name in found[0]})
+        for index in (index for relation in self._table.relations for index in relation.indexes):
+            if index.name == error.diag.constraint_name and index.plain and set(index.columns) <= set(new):
+                return self._find({name: new[name] for name in index.columns})
+        return None
 
     def _conflict(
         self, kind: Kind, present: _Present | None = None, *, base: Values | None = None, detail: str = "",

@@ -4,8 +4,8 @@ Three ways, for each of its streams of changes:
 
 * **resume**: nothing was written here that the active gateway lacks. It follows from the slot that was kept for it.
 * **replace**: something was (it is in quarantine by now), or the slot holds so much that applying it transaction by
-  transaction would take long. The touched rows are replaced from a snapshot (:mod:`.replace`), and the changes are
-  followed from there.
+  transaction would take long, or it holds a change that cannot be applied (:mod:`.stall`). The touched rows are
+  replaced from a snapshot (:mod:`.replace`), and the changes are followed from there.
 * **compare**: a slot that would tell what was touched is lost, or one of the two went back in time. All rows are
   compared by digests, and those that differ are kept and replaced.
 
@@ -17,7 +17,7 @@ replaced, and rows and position change in one commit. A gateway that is promoted
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final, Literal
@@ -27,15 +27,16 @@ import psycopg
 from psycopg import sql
 
 from . import channel, followed, lives
+from .changes import Changes, peek
 from .database import Connection, DatabaseFailure, failures, one
 from .gateways import SLOT_PATIENCE_S, Gateways, snapshot, wait_for_flush
 from .names import SUBSCRIPTION
-from .pgoutput import UNCHANGED, AnyMessage, Decoder, Delete, Insert, Relation, Row, Truncate, Update
+from .pgoutput import Decoder
 from .promotion import Fork
 from .quarantine import Kept, Slot, Source, keep
 from .replace import Replacement
 from .scope import Scope
-from .tables import Key, Name, SchemaMismatch, SharedTable, canonical, shared_tables
+from .tables import Name, SchemaMismatch, SharedTable, shared_tables
 
 Way = Literal["resume", "replace", "compare"]
 
@@ -48,10 +49,7 @@ _WORKER: Final = b"""
 SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
 """
 # Only what touches rows, and the descriptions of tables: D, I, R, T, U.
-_TOUCHED: Final = """
-COPY (SELECT data FROM pg_logical_slot_peek_binary_changes({}, {}, NULL, 'proto_version', '1', 'publication_names', {})
-      WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)
-"""
+_TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
 #: In ``dirty_key``, in the place of a table of ours: all are to be compared, no position means anything. In the same
 #: place a subscription's name tells that its slot on the other gateway was made anew, and so its tables are.
 _EVERYTHING: Final = "*"
@@ -104,7 +102,7 @@ class _Branch:
 
 def rejoin(
     gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[Step], None] = lambda _: None,
-    most_applied: int = MOST_APPLIED, patience_s: float = PATIENCE_S,
+    most_applied: int = MOST_APPLIED, patience_s: float = PATIENCE_S, stalled: Collection[str] = (),
 ) -> Rejoined:
     """Join the active gateway again. This gateway has no lease, no synchronous name and no running apply worker.
 
@@ -114,18 +112,19 @@ def rejoin(
     :param fork: what the active gateway stored when it was promoted.
     :param most_applied: WAL, bytes, up to which a backlog is applied by the subscription itself.
     :param patience_s: how long open transactions of the active gateway are waited for.
+    :param stalled: subscriptions whose worker cannot apply a change. Their rows are replaced, if that works.
     :raises DatabaseFailure: a database fails, or a transaction of the active gateway stays open for too long.
     :raises SchemaMismatch: a shared table or column is missing here.
     :raises MalformedMessage: a slot's content cannot be read.
     """
     with failures("This gateway cannot join again"):
-        return _Rejoin(gateways, scope, fork, progress, most_applied, patience_s).run()
+        return _Rejoin(gateways, scope, fork, progress, most_applied, patience_s, stalled).run()
 
 
 class _Rejoin:
     def __init__(
         self, gateways: Gateways, scope: Scope, fork: Fork, progress: Callable[[Step], None], most_applied: int,
-        patience_s: float,
+        patience_s: float, stalled: Collection[str],
     ) -> None:
         self._gateways, self._own, self._peer = gateways, gateways.own, gateways.peer
         self._scope = scope
@@ -133,6 +132,7 @@ class _Rejoin:
         self._progress = progress
         self._most_applied = most_applied
         self._patience_s = patience_s
+        self._stalled = stalled
         self._branches = [
             _Branch(
                 name, channel.TAKES[name], channel.slot_of(name, gateways.peer_id),
@@ -154,8 +154,6 @@ class _Rejoin:
 
     def run(self) -> Rejoined:
         begun = time.monotonic()
-        for connection in (self._own, self._peer):
-            canonical(connection)
         channel.forget_half_forgotten(self._own)
         # What a rejoin that did not end has left: the active gateway may have been promoted amid one.
         left_here, left_there = ({name for (name,) in each.execute(_LEFT)} for each in (self._own, self._peer))
@@ -271,20 +269,25 @@ class _Rejoin:
                 "Bring both gateways to the same version of the software.",
             )
         way: Way = "resume"
-        if compare or dirty or unsure or self._backlog(branch) > self._most_applied:
+        needed = bool(compare or dirty or unsure)
+        if needed or branch.subscription in self._stalled or self._backlog(branch) > self._most_applied:
             way = "compare" if compare else "replace"
             self._stop(branch)
             try:
-                with self._snapshot(branch, self._patience_s if compare or dirty or unsure else 0) as position:
+                with self._snapshot(branch, self._patience_s if needed else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
-                if compare or dirty or unsure:
+                if needed:
                     raise DatabaseFailure(
                         "A transaction on the active gateway has been open for too long.",
                         "End it there, or wait for its end; joining goes on by itself.",
                     ) from None
                 # Nothing forces the bulk way: the subscription catches up by itself, transaction by transaction.
                 way = "resume"
+            except psycopg.DatabaseError:
+                if needed or branch.subscription not in self._stalled:
+                    raise
+                way = "resume"  # the worker goes on trying, and its alarm tells the cause
         if way == "resume":
             channel.advance_origin(self._own, branch.subscription, self._position(branch))
         followed.note(self._own, tables.values())
@@ -337,17 +340,19 @@ class _Rejoin:
     def _replace(
         self, branch: _Branch, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        tables = shared_tables(self._peer, branch.publications, self._scope)
+        copied = channel.subscribed(self._own, branch.subscription)  # a new table's own worker brings all its rows
+        sent = shared_tables(self._peer, branch.publications, self._scope)
+        tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(Step("replaces what was changed", branch.subscription))
         with _origin_session(self._own, branch.subscription), self._own.transaction():
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
-            replacement = Replacement(self._own, self._peer, tables.values())
+            replacement = Replacement(self._own, self._peer, tables)
             replacement.add_dirty()
             if compare:
                 replacement.add_differences()
             else:
-                self._add_changed(replacement, branch, position)
+                self._add_changed(replacement, Changes(tables), branch, position)
                 replacement.add_differences(unsure)
             replacement.fetch()
             replacement.keep_bases()
@@ -359,18 +364,15 @@ class _Rejoin:
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
         self._replaced += replacement.rows
 
-    def _add_changed(self, replacement: Replacement, branch: _Branch, position: str) -> None:
+    def _add_changed(self, replacement: Replacement, changes: Changes, branch: _Branch, position: str) -> None:
         """Note the keys that the active gateway has changed since the fork."""
-        query = sql.SQL(_TOUCHED).format(
-            *map(sql.Literal, (branch.peer_slot, position, ",".join(branch.publications)))
-        )
+        query = sql.SQL(_TOUCHED).format(peek(branch.peer_slot, position, branch.publications))
         self._wait_for_slot(branch.peer_slot)
-        keys = _Keys(replacement.key_columns())
-        decoder = Decoder(keys.columns)
+        decoder = Decoder(changes.columns)
         with self._peer.cursor() as cursor, cursor.copy(query) as copy:
             copy.set_types(["bytea"])
             for (data,) in copy.rows():
-                for name, key in keys.of(decoder.decode(data)):
+                for name, key in changes.touched(decoder.decode(data)):
                     replacement.add(name, key, ours=False)
 
     def _wait_for_slot(self, slot: str) -> None:
@@ -406,52 +408,3 @@ def _origin_session(own: Connection, subscription: str) -> Iterator[None]:
     finally:
         if not own.closed:
             own.execute("SELECT pg_replication_origin_session_reset()")
-
-
-class _Keys:
-    """Finds the keys of changes."""
-
-    def __init__(self, columns: dict[Name, tuple[str, ...]]) -> None:
-        self._columns = columns
-        self._places: dict[int, tuple[int, ...]] = {}
-        self._relations: dict[int, Relation] = {}
-
-    def of(self, message: AnyMessage) -> Iterator[tuple[Name, Key | None]]:
-        """Yield the table and key of each row that a change touches; None: all rows of the table."""
-        if isinstance(message, Truncate):
-            for relation in message.relations:
-                yield (relation.schema, relation.table), None
-        elif isinstance(message, (Insert, Update, Delete)):
-            relation = message.relation
-            name = (relation.schema, relation.table)
-            old = None if isinstance(message, Insert) else message.old
-            new = None if isinstance(message, Delete) else message.new
-            if old is not None:
-                yield name, self._key(relation, old)
-            if new is not None:
-                yield name, self._key(relation, new, old)
-
-    def columns(self, relation: Relation) -> int:
-        """Return how many of a row's first columns have the whole key."""
-        return max(self._placed(relation), default=-1) + 1
-
-    def _key(self, relation: Relation, row: Row, old: Row | None = None) -> Key | None:
-        """Return the key of a row. A large value that is part of it and was left as it was is in the former row."""
-        key = []
-        for place in self._placed(relation):
-            value = row[place]
-            if value is UNCHANGED and old is not None:
-                value = old[place]
-            if not isinstance(value, str):
-                return None
-            key.append(value)
-        return tuple(key)
-
-    def _placed(self, relation: Relation) -> tuple[int, ...]:
-        """Return where in a row the columns of its key are."""
-        places = self._places.get(relation.id)
-        if places is None or self._relations.get(relation.id) is not relation:
-            names = [column.name for column in relation.columns]
-            places = tuple(map(names.index, self._columns[relation.schema, relation.table]))
-            self._places[relation.id], self._relations[relation.id] = places, relation
-        return places

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ..errors import RequestRefused
+from ..errors import Finding, RequestRefused
 from . import (
     access,
     aside,
@@ -28,17 +28,19 @@ from . import (
     synchrony,
 )
 from .checking import Checking
-from .database import PROMPT, Connection, connect, failures, one
+from .database import PROMPT, Connection, DatabaseFailure, connect, failures, one
+from .failure import is_conflict
 from .following import Following, Other
 from .keeper import Keeper
 from .launcher import Launcher
 from .listening import not_listening
 from .names import FOLLOWING, SCHEMA, SUBSCRIPTION
 from .pace import Pace
-from .prepare import renew_secrets
+from .prepare import bring_up_to_date, renew_secrets
 from .scope import Scope, mirror_trigger_sql
 from .sequences import Sequences
 from .setup import Peer, Setup, setup_from
+from .stall import Stalls
 from .survey import survey
 from .verifying import Verifying
 from .watch import Watch
@@ -63,6 +65,8 @@ class Replicator:
         self._applied: dict[str, str] = {}  #: what a passive gateway has of the other one's WAL, by subscription
         self._pinned = ("", "")  #: where the server and where this process finds the other server's certificate
         self._peer_dsn = self._peer_here = ""  #: how the server and how this process reaches the other database
+        self._stalls, self._stalled = Stalls(), False
+        self._read_only: list[Finding] = []  #: why the last promotion failed
         self.watch = Watch(self.connection, lambda: self.setup)
         self.verifying = Verifying()
         self._pace = Pace(
@@ -95,6 +99,7 @@ class Replicator:
         former = schema.node_id(connection), schema.peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
             self._part(connection)
+        bring_up_to_date(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
         self._declared = setup.scope
         setup = self._setup = replace(setup, scope=catalogue.present(connection, setup.scope))
@@ -179,11 +184,11 @@ class Replicator:
         channel.drop_all_slots(connection)
         guard.disarm(connection)
         forming.repair(connection, self._open)
-        channel.unpublish(connection)
         access.drop_access(connection)
         with connection.transaction():
             if quarantine.waiting(connection):
-                aside.keep(connection, SCHEMA, "quarantine", aside.now(connection))
+                aside.keep(connection, [(SCHEMA, "quarantine")], aside.now(connection))
+            channel.unpublish(connection)
             schema.remove(connection)
         self._forget_promoter()
         self._sequences = None
@@ -224,10 +229,9 @@ class Replicator:
 
     def layouts(self, dsn: str, scope: str, names: list[str]) -> dict[str, Any]:
         """Return how some shared tables look here."""
-        wanted = [one for one in catalogue.of_scope(Scope.from_json(scope)) if f"{one.schema}.{one.table}" in names]
         with connect(dsn) as connection, failures("The shared tables cannot be looked at"):
-            found = catalogue.layouts(connection, wanted)
-        return {"layouts": [layout.to_dict() for layout in found.values()]}
+            found = catalogue.declared_layouts(connection, Scope.from_json(scope))
+        return {"layouts": [layout.to_dict() for name, layout in found.items() if name in names]}
 
     def check(self, passive: bool) -> dict[str, Any]:
         """Begin to look at this gateway's database again, see :mod:`.checks`."""
@@ -284,8 +288,13 @@ class Replicator:
             ready = self._promoter
             connection = self.connection() if ready is None or ready.closed else ready
             sequences = self._sequences or Sequences(connection, self.setup.scope)
-            fork = promotion.promote(connection, sequences, term, until_s, self._applied)
-            self._applied, self._given_up = {}, False
+            try:
+                fork = promotion.promote(connection, sequences, term, until_s, self._applied)
+            except DatabaseFailure as error:
+                text = f"Shared data is read-only on the active gateway. {error.message}"
+                self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
+                raise
+            self._applied, self._given_up, self._read_only = {}, False, []
         return {"term": term, "lsn": fork.lsn, "synchronous": synchrony.name(connection) == SUBSCRIPTION}
 
     def _rehearse(self, sequences: Sequences) -> None:
@@ -293,7 +302,8 @@ class Replicator:
         with self._promoting:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
-            promotion.rehearse(self._promoter, sequences)
+            if not one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
+                promotion.rehearse(self._promoter, sequences)
 
     def renew(self, term: int, until_s: float) -> dict[str, Any]:
         """Extend the right to write. Where it has been lost in a crash of the server, or was never given because the
@@ -317,6 +327,8 @@ class Replicator:
         """
         until = time.monotonic() + within_s
         self._given_up = promotion.give_up(self.connection(), patience_s)
+        if self._sequences is not None and not self._sequences.all_visible:
+            self._sequences.now(self.connection()).tell(self.connection())
         return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic())}
 
     def confirm(self, patience_s: float) -> dict[str, Any]:
@@ -369,13 +381,15 @@ class Replicator:
         """On the passive gateway: keep sequences ahead and the fork slots at the present position."""
         connection, setup = self.connection(), self.setup
         lives.begin(connection)
+        self._read_only = []
         if one(connection, "SELECT current_setting('synchronous_standby_names') <> '' AND NOT hsmx_cluster.writable()"):
             self.demote()  # the server was down when it was to be: else commits here would wait for ever
         if self._sequences is not None:
             self._sequences = self._sequences.now(connection)
-            self._sequences.keep_ahead(connection)
             self._rehearse(self._sequences)
         streams = channel.streams(connection)
+        # A row of this gateway's own that is in the way is not overwritten: a person decides.
+        self._stalled = self._stalls.look(streams, _boot_time_s()) and not is_conflict(checks.last_failure(connection))
         for stream in streams:
             if stream.reported_lsn != promotion.NOWHERE:
                 self._applied[stream.name] = stream.reported_lsn
@@ -422,7 +436,8 @@ class Replicator:
         if one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused("This gateway has become the active one.")
         self._applied = {}  # of a log that may not be the one that is followed from now on
-        other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork)
+        stalled, self._stalled = self._stalls.take(_boot_time_s()) if self._stalled else frozenset[str](), False
+        other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
         return self.following.begin(other)
 
     def verify(self) -> dict[str, Any]:
@@ -447,12 +462,16 @@ class Replicator:
         following = self.following.state()  # first: what ends meanwhile must not look as if it were to be begun again
         streams = channel.streams(connection)
         checked = self.checking.state()
-        deaf = [one.as_dict() for one in not_listening(connection, self.setup.listen)]
+        urgent = [one.as_dict() for one in (*self._read_only, *not_listening(connection, self.setup.listen))]
         return {**dict(zip(keys, row, strict=True)), "streams": [stream.__dict__ for stream in streams],
-                "follows": self._follows(connection, streams), "following": following,
+                "follows": self._follows(connection, streams) and not self._stalled, "following": following,
                 "quarantined": quarantine.waiting(connection), "kept_last": quarantine.newest(connection),
                 "verify": self.verifying.state(),
-                "checks": {**checked, "findings": [*checked["findings"], *deaf]}}  # fmt: skip
+                "checks": {**checked, "findings": [*checked["findings"], *urgent]}}  # fmt: skip
+
+
+def _boot_time_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:

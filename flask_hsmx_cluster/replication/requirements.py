@@ -10,7 +10,9 @@ from ipaddress import IPv4Address
 from ..errors import Finding
 from .access import Address, present_access
 from .database import Connection, failures, one
-from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, SCHEMA
+from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
+from .scope import Scope
+from .table_checks import check_scope, check_tables
 
 LEAST_VERSION = 15
 PREPARE = "Run `flask cluster database prepare` as root on this gateway."
@@ -47,6 +49,11 @@ def _between(least: int, most: int = 2**31) -> Callable[[str], bool]:
     return lambda present: least <= int(present) <= most
 
 
+_UNLIMITED = {
+    "statement_timeout": "0", "lock_timeout": "0", "transaction_timeout": "0", "idle_session_timeout": "0",
+    "idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
+    "default_transaction_isolation": "read committed",
+}  # fmt: skip
 #: Of the cluster's roles alone; what this version of PostgreSQL does not know is left out. A limit that the host has
 #: set for its own clients would end a long change, which would be begun anew, for ever. So would the server's own
 #: ``wal_sender_timeout``, as the other gateway answers nothing while it applies one: the kernel tells who is gone.
@@ -54,20 +61,26 @@ ROLE_SETTINGS = {
     AGENT_ROLE: {"transaction_timeout": "0"},
     PEER_ROLE: {
         "wal_sender_timeout": "60s", "tcp_user_timeout": "3s", "tcp_keepalives_idle": "1",
-        "tcp_keepalives_interval": "1", "tcp_keepalives_count": "2", "transaction_timeout": "0",
+        "tcp_keepalives_interval": "1", "tcp_keepalives_count": "2", **_UNLIMITED,
     },
-    APPLY_ROLE: {"lock_timeout": "0", "transaction_timeout": "0"},
+    # Its errors are read from the log.
+    APPLY_ROLE: {"lc_messages": "C", "log_error_verbosity": "default", "xmloption": "content", **_UNLIMITED},
 }  # fmt: skip
+#: A sender is silent while it reads a large transaction of which it publishes nothing. A receiver that gives up then
+#: makes it begin anew, for ever. The kernel tells who is gone.
+RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 0 < int(present) < 600_000)
 SETTINGS = (
     Setting("wal_level", "logical", _exactly("logical"), restart=True),
     # A peer that died is noticed after this; also the longest that an apply worker sleeps after a lost connection.
     Setting("wal_retrieve_retry_interval", "100ms", _between(1, 100)),
     Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
-    Setting("wal_receiver_timeout", "3s", _between(1000, 5000)),
+    RECEIVER_TIMEOUT,
     Setting("wal_receiver_status_interval", "1s", _between(1, 1)),
     # What is kept for an absent peer, MB. Without a bound it fills the disk; past it the peer needs a full copy.
     Setting("max_slot_wal_keep_size", "4GB", _between(1024)),
     Setting("max_replication_slots", "20", _between(20), restart=True),
+    Setting("max_active_replication_origins", "20", _between(10), restart=True),
+    Setting("idle_replication_slot_timeout", "0", _exactly("0")),
     Setting("max_wal_senders", "20", _between(20), restart=True),
     Setting("max_logical_replication_workers", "16", _between(16), restart=True),
     Setting("max_sync_workers_per_subscription", "4", _between(4)),
@@ -106,9 +119,9 @@ def configured(connection: Connection) -> dict[str, tuple[str, str]]:
 
 
 def state(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
-    """Return ``good``, ``waits`` (for a restart) or ``wrong``."""
+    """Return ``good``, ``waits`` (for a restart) or ``wrong``. What this version does not know is good."""
     value, waiting = present.get(setting.name, ("", ""))
-    if _fits(setting, value):
+    if setting.name not in present or _fits(setting, value):
         return "good"
     return "waits" if setting.restart and (waiting == setting.value or _fits(setting, waiting)) else "wrong"
 
@@ -124,23 +137,26 @@ def _fits(setting: Setting, value: str) -> bool:
 
 
 def check(
-    connection: Connection, tables: Sequence[tuple[str, str]] = (), listen: Sequence[Address] = ()
+    connection: Connection, tables: Sequence[tuple[str, str]] = (), listen: Sequence[Address] = (),
+    declared: Scope | None = None,
 ) -> list[Finding]:
     """Return what keeps this server from being half of two gateways' database. Nothing is changed.
 
     :param connection: of a superuser, to the host's database.
     :param tables: schema and name of each shared table.
+    :param declared: all that the host declares, if that is known.
     :param listen: own addresses on the links; only the present machine's own are tried.
     :raises DatabaseFailure: the server does not answer.
     """
     findings = list(check_server(connection))
     if findings:
         return findings
-    for look in (_settings, _roles, _access):
+    for look in (_settings, durability, _encoding, _roles, _access):
         findings += look(connection)
     for address in listen:
         findings += _reached(address, int(one(connection, "SHOW port")))
-    return [*findings, *check_tables(connection, tables)]
+    findings += check_tables(connection, tables, declared)
+    return [*findings, *(check_scope(connection, declared) if declared else ())]
 
 
 def check_server(connection: Connection) -> Iterator[Finding]:
@@ -177,6 +193,24 @@ def _settings(connection: Connection) -> Iterator[Finding]:
                       "Restart it, for example: systemctl restart postgresql")
 
 
+def durability(connection: Connection) -> Iterator[Finding]:
+    """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
+    for name, blocking in (("fsync", True), ("full_page_writes", False)):
+        if one(connection, "SELECT current_setting(%s)", name) == "off":
+            yield Finding(
+                "database_durability", f"{name} is off: a power failure may lose acknowledged writes, or the database.",
+                f"As the user postgres: ALTER SYSTEM SET {name} = on; then SELECT pg_reload_conf()", blocking=blocking)
+
+
+def _encoding(connection: Connection) -> Iterator[Finding]:
+    if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
+        yield Finding(
+            "database_encoding",
+            "The database has the encoding SQL_ASCII. It accepts text that is not UTF-8, which cannot be copied.",
+            "Write UTF-8 only, or restore a dump into a new database: createdb -T template0 -E UTF8 --locale=C.UTF-8",
+            blocking=False)
+
+
 def _roles(connection: Connection) -> Iterator[Finding]:
     with failures("PostgreSQL's roles cannot be read"):
         roles = {name: rights for name, *rights in connection.execute(
@@ -185,7 +219,7 @@ def _roles(connection: Connection) -> Iterator[Finding]:
     if not roles.get(AGENT_ROLE, [False])[0]:
         yield Finding("database_role", f"There is no superuser {AGENT_ROLE}.", PREPARE)
     for role, purpose, rights in (
-        (PEER_ROLE, "replicate", [False, True, False, False]),
+        (PEER_ROLE, "replicate", [False, True, True, False]),
         (APPLY_ROLE, "apply what the other gateway has written", [False, False, True, False]),
     ):
         if role not in roles:
@@ -237,53 +271,3 @@ def _reached(address: Address, port: int) -> Iterator[Finding]:
         return
     if answer != b"S":
         yield Finding("database_tls", f"PostgreSQL speaks no TLS on {address}.", PREPARE)
-
-
-def check_tables(connection: Connection, tables: Sequence[tuple[str, str]]) -> Iterator[Finding]:
-    """Yield what keeps shared tables from being replicated, or would make them a way to more rights."""
-    with failures("The shared tables cannot be looked at"):
-        for schema, table in tables:
-            yield from _table(connection, schema, table)
-
-
-def _table(connection: Connection, schema: str, table: str) -> Iterator[Finding]:
-    name = f"{schema}.{table}"
-    row = connection.execute(
-        "SELECT c.oid, c.relkind, c.relpersistence, c.relrowsecurity FROM pg_class c JOIN pg_namespace n "
-        "ON n.oid = c.relnamespace WHERE n.nspname = %s AND c.relname = %s", (schema, table)).fetchone()
-    if row is None:
-        yield Finding("table_missing", f"The shared table {name} does not exist here.", "Run the host's migrations.")
-        return
-    oid, kind, persistence, row_security = row
-    if kind not in ("r", "p") or persistence != "p":
-        yield Finding("table_kind", f"{name} is no ordinary, logged table.", "Declare it local, or make it one.")
-        return
-    if row_security:
-        yield Finding("table_row_security", f"{name} has row security: the other gateway would see only some rows.",
-                      f"ALTER ROLE {PEER_ROLE} BYPASSRLS, or disable the table's row security.", blocking=False)
-    for leaf, identity in connection.execute(_IDENTITY, (oid,)):
-        if not identity:
-            yield Finding("table_identity", f"{leaf} has no primary key: once shared, UPDATE and DELETE would fail.",
-                          f"Add a primary key, or: ALTER TABLE {leaf} REPLICA IDENTITY FULL")
-    for leaf, trigger in connection.execute(_TRIGGERS, (oid, SCHEMA)):
-        yield Finding("table_trigger", f"On the passive gateway {leaf}'s trigger {trigger} would run too.",
-                      f"ALTER TABLE {leaf} ENABLE TRIGGER {trigger} makes it run where rows are written only.")
-
-
-#: A table and its partitions; rows live in those without partitions of their own.
-_LEAVES = """
-    WITH start AS (SELECT %s::oid AS oid),
-    leaf AS (SELECT oid FROM start UNION SELECT relid FROM start, pg_partition_tree(start.oid))
-"""
-_IDENTITY = _LEAVES + """
-    SELECT c.oid::regclass::text, c.relreplident = 'f' OR EXISTS (
-        SELECT 1 FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid
-            AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END)
-    FROM leaf JOIN pg_class c USING (oid) WHERE c.relkind = 'r'
-"""
-#: Triggers that an apply worker runs too. Ours, and those of foreign keys, are known.
-_TRIGGERS = _LEAVES + """
-    SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM leaf JOIN pg_trigger t ON t.tgrelid = leaf.oid
-    JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
-    WHERE t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal AND n.nspname <> %s
-"""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from psycopg import sql
 
+from . import event_triggers, search_path
 from .database import Connection, DatabaseFailure, failures, one
-from .names import SCHEMA
+from .names import PUBLICATIONS, SCHEMA
+from .rows import identifiers
 
 _TABLES = """
 CREATE SCHEMA hsmx_cluster;
@@ -155,6 +157,7 @@ _JUST_SEEN = f"""{_UNHINDERED} AND pg_catalog.abs({_WALL_US}
 # That this transaction has left its row is noted in a variable, which a rolled back savepoint sets back as it takes
 # the row away. Who can write shared data could set it, too, and be checked by his statements only.
 _TO_BE_CHECKED = "pg_catalog.current_setting('hsmx_cluster.to_be_checked', true) OPERATOR(pg_catalog.=) 'yes'"
+_WAITS = "pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'on'"
 #: What a client that ends its transaction says, as nearly all do. No function of a client's runs then.
 _COMMITS = "ARRAY['COMMIT', 'COMMIT;', 'commit', 'commit;', 'END', 'END;', 'end', 'end;']"
 # Between the words there may be comments.
@@ -282,6 +285,33 @@ BEGIN
 END
 $$;
 
+-- For tables of which only some rows are shared: a TRUNCATE is not published, as it would take the other gateway's own
+-- rows. So their rows are deleted first. The replica role keeps the host's triggers and foreign keys out of that.
+CREATE OR REPLACE FUNCTION hsmx_cluster.delete_rows() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+BEGIN
+    EXECUTE format('DELETE FROM ONLY %s', TG_RELID::regclass);
+    RETURN NULL;
+END
+$$;
+
+-- Each argument is a sequence's oid, and by how much the position that the other gateway knows may lag.
+CREATE OR REPLACE FUNCTION hsmx_cluster.tell_sequences() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO hsmx_cluster.sequence_position
+    SELECT concat(label, E'\n', lpad((pg_current_wal_insert_lsn() - '0/0')::text, 20, '0'), gen_random_uuid()), drawn
+    FROM unnest(TG_ARGV) AS given JOIN pg_sequence ON seqrelid = split_part(given, ' ', 1)::oid,
+        array_to_string((pg_identify_object_as_address('pg_class'::regclass, seqrelid, 0)).object_names, '.') AS label,
+        pg_sequence_last_value(seqrelid) AS drawn
+    WHERE {_GRANTED} AND drawn IS NOT NULL AND NOT EXISTS (
+        SELECT FROM hsmx_cluster.sequence_position
+        WHERE name = label AND abs(drawn::numeric - last_value) <= split_part(given, ' ', 2)::numeric);
+    RETURN NULL;
+END
+$$;
+REVOKE ALL ON FUNCTION hsmx_cluster.delete_rows, hsmx_cluster.tell_sequences FROM PUBLIC;
+
 -- A transaction that was begun within the lease must not be committed after it. A client may want deferred checks at
 -- once (SET CONSTRAINTS ALL IMMEDIATE, as some frameworks do): then this one is made, and deferred again to the commit.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard_commit() RETURNS trigger
@@ -291,9 +321,17 @@ DECLARE
     wordy boolean;
 BEGIN
     -- What an expression takes is its preparation, once for each transaction: nearly all are done with this one.
-    IF pg_catalog.current_query() OPERATOR(pg_catalog.=) ANY ({_COMMITS}) AND {_JUST_SEEN}
+    IF pg_catalog.current_query() OPERATOR(pg_catalog.=) ANY ({_COMMITS}) AND {_WAITS} AND {_JUST_SEEN}
     THEN
         RETURN NULL;
+    END IF;
+    -- Whatever server, database, role or session have set: shared data is acknowledged when both gateways have it.
+    IF pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.<>) ALL (ARRAY['on', 'remote_apply']) THEN
+        IF pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''
+            AND NOT pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'hsmx_cluster')
+        THEN
+            PERFORM pg_catalog.set_config('synchronous_commit', 'on', true);
+        END IF;
     END IF;
     IF NEW.turn OPERATOR(pg_catalog.<) 0 THEN
         PERFORM pg_catalog.set_config('hsmx_cluster.at_once', 'yes', true);
@@ -333,23 +371,15 @@ $$;
 GRANT INSERT ON hsmx_cluster.commit_check TO PUBLIC;
 GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server, hsmx_cluster.lease_seen,
     hsmx_cluster.unhindered TO PUBLIC;
--- So that a pg_dump of the database's owner does not fail.
-DO $$
-DECLARE
-    ours name;
-BEGIN
-    FOR ours IN SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster' LOOP
-        EXECUTE format('GRANT USAGE ON SCHEMA %I TO pg_database_owner', ours);
-        EXECUTE format('GRANT SELECT ON ALL TABLES IN SCHEMA %I TO pg_database_owner', ours);
-        EXECUTE format('GRANT SELECT ON ALL SEQUENCES IN SCHEMA %I TO pg_database_owner', ours);
-    END LOOP;
-END
-$$;
 """
 
 #: What brings the schema from each version to the next; the first makes it. A step that was released stays as it is.
 STEPS: tuple[str, ...] = (_TABLES, _BRAKE)
 
+_OWNERS = b"""
+SELECT 'pg_database_owner' UNION SELECT rolname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
+JOIN pg_class c ON c.oid = prrelid JOIN pg_roles r ON r.oid = relowner WHERE pubname = ANY(%s) AND NOT rolsuper
+"""
 _COMMIT_CHECK = """
 CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON hsmx_cluster.commit_check
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hsmx_cluster.guard_commit()
@@ -373,6 +403,8 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_FUNCTIONS)
+        event_triggers.install(connection)
+        let_owners_read(connection)
         if not present:
             connection.execute(_COMMIT_CHECK)
         connection.execute(
@@ -382,6 +414,15 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
                    joined_system = CASE node.node_id WHEN excluded.node_id THEN node.joined_system END""",
             (len(STEPS), node_id, peer_id),
         )
+
+
+def let_owners_read(connection: Connection) -> None:
+    """Let the owners of the database and of its shared tables read our schemas: their ``pg_dump`` reads all tables."""
+    readers = identifiers(name for (name,) in connection.execute(_OWNERS, (list(PUBLICATIONS),)))
+    ours = connection.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster($|_aside)'").fetchall()
+    for right in ("USAGE ON", "SELECT ON ALL TABLES IN", "SELECT ON ALL SEQUENCES IN"):
+        connection.execute(sql.SQL("GRANT {} SCHEMA {} TO {}").format(
+            sql.SQL(right), identifiers(name for (name,) in ours), readers))
 
 
 def version(connection: Connection) -> int:
@@ -407,6 +448,7 @@ def installed(connection: Connection) -> bool:
 
 
 def remove(connection: Connection) -> None:
-    """Drop our schema with all that is in it, guards included; nothing of the host's is touched."""
+    """Drop our schema with all that is in it, guards included. The host's functions are as they were again."""
     with failures("The cluster's tables cannot be removed"):
+        search_path.unpin(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

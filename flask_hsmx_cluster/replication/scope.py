@@ -1,8 +1,8 @@
 """What two gateways share: tables, rows and columns, as data that the agent and the replicator can be handed.
 
 Pure: no database, no Flask, no SQLAlchemy. :mod:`.declare` makes a :class:`Scope` from the host's declarations.
-Whatever a :class:`TableScope` holds was checked when it was made, so that it may stand in SQL: names are plain
-identifiers, and a row condition consists of columns of the key, literals and comparisons only.
+Whatever a :class:`TableScope` holds was checked when it was made, so that it may stand in SQL: names are always
+quoted, and a row condition consists of columns of the key, literals and comparisons only.
 
 **Mirrored columns.** Two columns hold the same fact of either gateway: ``own_ip`` of gateway A is ``peer_ip`` on
 gateway B. Logical replication cannot rename columns. So both are published under their names, and a trigger on the
@@ -25,10 +25,10 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal, get_args
 
-from ..errors import ConfigError
+from ..errors import ConfigError, Finding
 
 Kind = Literal["shared", "bulk", "local"]
 
@@ -43,12 +43,11 @@ MAX_JSON = 4 * 1024 * 1024
 #: Name of the trigger that swaps mirrored columns.
 MIRROR_TRIGGER = "hsmx_cluster_mirror"
 
-_NAME = re.compile(r"[^\W\d][\w$]*")
 #: Bytes of a name: longer ones PostgreSQL cuts off.
 _MAX_NAME = 63
 _TOKEN = re.compile(
     r"""\s*(?:
-      (?P<quoted>"[^"\x00]+")
+      (?P<quoted>"(?:[^"\x00]|"")+")
     | (?P<name>[^\W\d][\w$]*)
     | (?P<literal>'(?:[^'\\\x00]|'')*'|[0-9]+(?:\.[0-9]+)?(?![\w$]))
     | (?P<operator><>|!=|<=|>=|=|<|>)
@@ -73,6 +72,7 @@ class TableScope:
     :param sequences: sequences that feed the table without belonging to one of its columns, as ``name`` or
         ``schema.name``. Those that belong to a column (serial, identity) are found in the database's catalogue.
     :param why: the reason in words.
+    :param local: columns that are declared not to travel. One that a migration adds is in neither list, and travels.
     :raises ConfigError: a value is malformed, or they contradict each other; names table and field.
     """
 
@@ -85,6 +85,7 @@ class TableScope:
     key: tuple[str, ...] = ()
     sequences: tuple[str, ...] = ()
     why: str = ""
+    local: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         self._check_names()
@@ -131,13 +132,14 @@ class TableScope:
         check_name(self.table, "table")
         if self.schema.startswith("pg_") or self.schema in ("information_schema", "hsmx_cluster"):
             raise self.wrong("schema", "this schema is not the host's.", "Leave its tables out of the models.")
-        for field in ("columns", "key", "sequences", "mirrored"):
+        for field in ("columns", "key", "sequences", "mirrored", "local"):
             if not isinstance(getattr(self, field), tuple) or len(getattr(self, field)) > MAX_COLUMNS:
                 raise self.wrong(field, f"is not a tuple of at most {MAX_COLUMNS}.")
         for pair in self.mirrored:
             if not isinstance(pair, tuple) or len(pair) != 2:
                 raise self.wrong("mirrored", "is not a tuple of pairs of columns.")
-        for field, names in (("columns", self.columns), ("key", self.key), ("mirrored", sum(self.mirrored, ()))):
+        named = {"columns": self.columns, "key": self.key, "mirrored": sum(self.mirrored, ()), "local": self.local}
+        for field, names in named.items():
             for name in names:
                 check_name(name, f"{self.name}, {field}")
             if len(set(names)) < len(names):
@@ -175,9 +177,13 @@ class TableScope:
 
 @dataclass(frozen=True)
 class Scope:
-    """What two gateways share of one database."""
+    """What two gateways share of one database.
+
+    :param findings: what the host's models ask for and no scope can give, for the checks before forming.
+    """
 
     tables: tuple[TableScope, ...] = ()
+    findings: tuple[Finding, ...] = ()
 
     def __post_init__(self) -> None:
         if len(self.tables) > MAX_TABLES:
@@ -191,17 +197,22 @@ class Scope:
         """Return the tables that are shared, bulk ones included."""
         return tuple(table for table in self.tables if table.kind != "local")
 
+    def shared_names(self) -> list[tuple[str, str]]:
+        """Return schema and name of each shared table."""
+        return [(table.schema, table.table) for table in self.shared()]
+
     def find(self, schema: str, table: str) -> TableScope | None:
         """Return the scope of a table, or None if nothing is known of it."""
         return next((found for found in self.tables if (found.schema, found.table) == (schema, table)), None)
 
     def digests(self) -> dict[str, str]:
         """Return what stands for the declaration of each shared table, by its name. Reasons count for nothing."""
-        return {table.name: digest({**asdict(table), "why": ""}) for table in self.shared()}
+        return {table.name: digest(_plain(replace(table, why="", local=()))) for table in self.shared()}
 
     def to_json(self) -> str:
         """Return the form in which the scope travels to the agent and the replicator."""
-        return json.dumps({"tables": [asdict(table) for table in self.tables]}, separators=(",", ":"))
+        findings = {"findings": [each.as_dict() for each in self.findings]} if self.findings else {}
+        return json.dumps({"tables": [_plain(table) for table in self.tables], **findings}, separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Scope:
@@ -210,11 +221,11 @@ class Scope:
             if len(text) > MAX_JSON:
                 raise ValueError(f"longer than {MAX_JSON} characters")
             data = json.loads(text)
-            if not isinstance(data, dict) or set(data) != {"tables"} or not isinstance(data["tables"], list):
+            if not isinstance(data, dict) or set(data) - {"findings"} != {"tables"} or type(data["tables"]) is not list:
                 raise ValueError("not a list of tables")
             if len(data["tables"]) > MAX_TABLES:
                 raise ValueError(f"more than {MAX_TABLES} tables")
-            return cls(tuple(_table(item) for item in data["tables"]))
+            return cls(tuple(map(_table, data["tables"])), tuple(Finding(**each) for each in data.get("findings", ())))
         except (TypeError, ValueError, RecursionError) as error:
             raise ConfigError(
                 f"The scope cannot be read: {error!s:.200}", "Restart the agent with `flask cluster agent`."
@@ -224,6 +235,11 @@ class Scope:
 def digest(data: Any) -> str:
     """Return 12 hex digits that stand for data of JSON's kinds."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()[:12]
+
+
+def _plain(table: TableScope) -> dict[str, Any]:
+    """Return the form for JSON. Without local columns it is that of version 0.1, on whose digests gateways agree."""
+    return {name: value for name, value in asdict(table).items() if name != "local" or value}
 
 
 def _table(item: Any) -> TableScope:
@@ -237,14 +253,14 @@ def _tuples(value: Any) -> Any:
 
 
 def check_name(name: object, what: str) -> None:
-    """Raise unless the name is a plain SQL identifier of at most 63 bytes.
+    """Raise unless the name is printable and has at most 63 bytes.
 
     :param what: what is named, for the message.
     :raises ConfigError: it is not.
     """
-    if not isinstance(name, str) or not _NAME.fullmatch(name) or len(name.encode(errors="replace")) > _MAX_NAME:
+    if not isinstance(name, str) or not name.isprintable() or not 0 < len(name.encode()) <= _MAX_NAME:
         raise ConfigError(
-            f"{what}: {name!r:.80} is not a name of letters, digits, _ and $ of at most {_MAX_NAME} bytes.",
+            f"{what}: {name!r:.80} is not a printable name of at most {_MAX_NAME} bytes.",
             "Rename it, or leave the table out of the models.")
 
 
@@ -270,7 +286,7 @@ def condition_columns(condition: str) -> tuple[str, ...]:
                 raise ValueError("a parenthesis too many")
         before = kind
         if kind in ("quoted", "name"):
-            columns[text.strip('"') if kind == "quoted" else text.lower()] = None
+            columns[text[1:-1].replace('""', '"') if kind == "quoted" else text.lower()] = None
     if depth:
         raise ValueError("an open parenthesis")
     return tuple(columns)
@@ -308,9 +324,10 @@ def _mirror(table: TableScope) -> Iterator[str]:
     columns = [_quoted(column) for pair in table.mirrored for column in pair]
     values = [_quoted(table.swapped(column)) for pair in table.mirrored for column in pair]
     swap = f"SELECT {', '.join('NEW.' + name for name in values)} INTO {', '.join('NEW.' + name for name in columns)}"
+    body = f"BEGIN {swap}; RETURN NEW; END".replace("'", "''")
     yield (
         f"CREATE OR REPLACE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql"
-        f" SET search_path = pg_catalog, pg_temp AS $mirror$ BEGIN {swap}; RETURN NEW; END $mirror$"
+        f" SET search_path = pg_catalog, pg_temp AS '{body}'"
     )
     yield f"REVOKE ALL ON FUNCTION {function}() FROM PUBLIC"
     yield f"ALTER TABLE {target} " + ", ".join(f"ALTER COLUMN {name} SET STORAGE PLAIN" for name in columns)

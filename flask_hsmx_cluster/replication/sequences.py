@@ -1,175 +1,246 @@
 """Sequences are not replicated: the gateway that takes over must not hand out a number twice.
 
-The active gateway tells the last values of its sequences in a replicated table. The passive one keeps its own ahead of
-them, so that at a promotion one quick look at the largest numbers in use is enough.
+The active gateway writes the positions of its sequences into a replicated table every second. The passive one keeps its
+own ahead of them. What was drawn since shows in the column's index. Where it does not, as in a text, a trigger writes
+the position together with the rows.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from psycopg import InternalError, ProgrammingError, sql
 from psycopg.errors import LockNotAvailable
 from psycopg.rows import TupleRow
 
-from .database import Connection, table
-from .names import SCHEMA
+from .database import Connection
+from .names import SCHEMA, SEQUENCE_TRIGGER
+from .numbering import Numbering
+from .rows import listed
 from .scope import Scope
+from .tables import Name, SharedTable
 
-#: A sequence is moved this far (in its own steps) past the last number known, and again when half of it is used up:
-#: what was drawn and lost in a fail-over, or waits in quarantine, is not drawn again.
-MARGIN = 1000
-#: ... and this far where a table cannot be read at a promotion, because another session has locked it.
-LEAP = 100_000
-
-_ALL = """
-SELECT s.seqrelid, n.nspname, c.relname, s.seqincrement, s.seqmin, s.seqmax, tn.nspname, t.relname, a.attname
-FROM pg_sequence s
-JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid
-    AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-LEFT JOIN pg_class t ON t.oid = d.refobjid LEFT JOIN pg_namespace tn ON tn.oid = t.relnamespace
-LEFT JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+#: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
+#: fits, and whether an index begins with it.
+_ALL: Final = rb"""
+SELECT s.seqrelid, n.nspname::text, c.relname::text, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcycle,
+    tn.nspname::text, t.relname::text, a.attname::text,
+    CASE WHEN e.oid IS NULL OR e.adbin::text !~ '\{(?!FUNCEXPR|CONST|COERCETODOMAIN|RELABELTYPE)' AND NOT EXISTS (
+        SELECT FROM regexp_matches(e.adbin::text, 'funcid (\d+)', 'g') AS called
+        WHERE called[1]::oid <> 'nextval'::regproc AND called[1]::oid NOT IN (SELECT castfunc FROM pg_cast))
+    THEN CASE coalesce(nullif(y.typbasetype, 0), y.oid)
+        WHEN 'int2'::regtype THEN 32767 WHEN 'int4'::regtype THEN 2147483647
+        WHEN 'int8'::regtype THEN 9223372036854775807
+        WHEN 'numeric'::regtype THEN CASE a.atttypmod WHEN -1 THEN 9223372036854775807
+            ELSE 10::numeric ^ (((a.atttypmod - 4) >> 16) - ((a.atttypmod - 4) & 1023)) - 1 END END END,
+    EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indkey[0] = a.attnum AND i.indpred IS NULL
+            AND pg_index_column_has_property(i.indexrelid, 1, 'orderable'))
+FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+LEFT JOIN LATERAL (
+    SELECT refobjid, refobjsubid FROM pg_depend WHERE (classid, objid) = ('pg_class'::regclass, s.seqrelid)
+        AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
+    UNION
+    SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON (classid, objid) = ('pg_attrdef'::regclass, d.oid)
+    JOIN pg_class p ON p.oid = adrelid AND NOT p.relispartition
+    WHERE (refclassid, refobjid) = ('pg_class'::regclass, s.seqrelid)) AS fed (relid, attnum) ON true
+LEFT JOIN pg_class t ON t.oid = fed.relid LEFT JOIN pg_namespace tn ON tn.oid = t.relnamespace
+LEFT JOIN pg_attribute a ON (a.attrelid, a.attnum) = (fed.relid, fed.attnum) LEFT JOIN pg_type y ON y.oid = a.atttypid
+LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
 WHERE n.nspname <> %s AND c.relpersistence <> 't'
-ORDER BY s.seqrelid
+ORDER BY s.seqrelid, t.oid, a.attnum
 """
-_TELL = b"""
-INSERT INTO hsmx_cluster.sequence_position AS known (name, last_value)
-SELECT schemaname || '.' || sequencename, last_value FROM pg_sequences
-WHERE last_value IS NOT NULL AND schemaname || '.' || sequencename = ANY(%s)
-ON CONFLICT (name) DO UPDATE SET last_value = excluded.last_value WHERE known.last_value <> excluded.last_value
+#: What the trigger writes has a line break and a log position after its name: no two transactions wait for one row.
+_TELL: Final = r"""
+WITH outdated AS (DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0)
+INSERT INTO hsmx_cluster.sequence_position (name, last_value)
+SELECT name, now.last_value FROM (VALUES {}) AS now (name, last_value)
+LEFT JOIN hsmx_cluster.sequence_position AS known USING (name)
+WHERE now.last_value IS NOT NULL AND now.last_value IS DISTINCT FROM known.last_value
+ON CONFLICT (name) DO UPDATE SET last_value = excluded.last_value
+"""
+#: A sequence that was restarted stands before its value.
+_POSITION: Final = """({}, (SELECT CASE WHEN is_called THEN last_value
+    WHEN abs(last_value::numeric - {step}) < 9e18 THEN last_value - {step} END FROM {}))"""
+_TOLD: Final = rb"""
+SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_position ORDER BY name COLLATE "C"
+"""
+_MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
+_TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
+#: Sequences that a trigger or a default's function of a table may draw from.
+_MENTIONED: Final = b"""
+SELECT DISTINCT relid, seqrelid FROM (
+    SELECT tgrelid, tgfoid FROM pg_trigger WHERE NOT tgisinternal AND tgname !~ '^hsmx_cluster'
+    UNION
+    SELECT adrelid, refobjid FROM pg_attrdef d JOIN pg_depend ON (classid, objid) = ('pg_attrdef'::regclass, d.oid)
+    WHERE refclassid = 'pg_proc'::regclass) AS called (relid, function)
+JOIN pg_proc p ON p.oid = function, pg_sequence JOIN pg_class c ON c.oid = seqrelid
+WHERE hsmx_cluster.mentions(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), c.relname)
 """
 
 
 @dataclass(frozen=True)
+class _Column:
+    """A column that a sequence feeds.
+
+    :param most: the largest number that fits; None if it holds something that is made of the number.
+    """
+
+    table: Name
+    name: str
+    most: int | None
+    indexed: bool
+
+
+@dataclass(frozen=True)
 class _Sequence:
-    """One sequence, and the column that it numbers, if any."""
+    """One sequence of shared data."""
 
     oid: int
-    schema: str
-    name: str
-    increment: int
-    least: int
-    most: int
-    column_of: tuple[str, str, str] | None
+    name: Name
+    numbering: Numbering
+    columns: tuple[_Column, ...]
 
-    def used(self) -> sql.Composable:
-        """Return SQL for the largest number in its column (the smallest, if it counts down)."""
-        if self.column_of is None:
-            return sql.SQL("NULL")
-        schema, name, column = self.column_of
-        which = sql.SQL("max" if self.increment > 0 else "min")
-        return sql.SQL("(SELECT {}({}) FROM {})").format(which, sql.Identifier(column), table(schema, name))
+    @property
+    def label(self) -> str:
+        return ".".join(self.name)
 
-    def told(self) -> sql.Composable:
-        """Return SQL for the value that the other gateway told."""
-        return sql.SQL("(SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = {})").format(
-            sql.Literal(f"{self.schema}.{self.name}")
-        )
+    def used(self) -> sql.Composed:
+        """Return SQL for the last of its numbers that its columns hold."""
+        numbering = self.numbering
+        last, of_all = ("max", "greatest") if numbering.step > 0 else ("min", "least")
+        # Without an index a whole table is read: only while the other gateway has told nothing.
+        untold = sql.SQL("NOT EXISTS (SELECT FROM hsmx_cluster.sequence_position WHERE name = {})").format(self.label)
+        query = sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5} AND {6})")
+        return sql.SQL("{}({})").format(sql.SQL(of_all), listed([sql.SQL("NULL::int8"), *(
+            # The very last number is left out: hosts use it as a mark.
+            query.format(sql.SQL(last), sql.Identifier(column.name), sql.Identifier(*column.table), numbering.least,
+                         numbering.most, numbering.end, column.indexed or untold)
+            for column in self.columns if column.most is not None)]))
 
 
 class Sequences:
-    """The sequences of shared data: all but those that number a local table.
+    """The sequences of shared data: all but those that feed local tables only.
 
-    :param connection: on which they are looked up now. The statement that moves them is planned once a connection.
+    :param connection: on which they are looked up now. The statement that reads them is planned once a connection.
     """
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
         self._scope, self._rows = scope, _look_up(connection)
-        local = {(one.schema, one.table) for one in scope.tables if one.kind == "local"}
-        found = [
-            _Sequence(oid, schema, name, increment, least, most, (owner_schema, owner, column) if column else None)
-            for oid, schema, name, increment, least, most, owner_schema, owner, column in self._rows
-            if (owner_schema, owner) not in local
-        ]
-        self._names = [f"{one.schema}.{one.name}" for one in found]
-        self._known = _statement(found, told=True).as_string(connection).encode() if found else b""
-        self._used = _statement(found, told=False).as_string(connection).encode() if found else b""
-        self._far = _leap(found).as_string(connection).encode() if found else b""
+        self._all = list(_shared(self._rows, scope))
+        own = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(one.oid) for one in self._all)
+        self._read, self._read_own = (
+            sql.SQL("SELECT ARRAY[{}]::int8[], ARRAY[{}]::int8[]").format(own, listed(used)).as_bytes(connection)
+            for used in ([one.used() for one in self._all], [sql.NULL] * len(self._all)))
+        self._tell = sql.SQL(_TELL).format(listed(
+            sql.SQL(_POSITION).format(one.label, sql.Identifier(*one.name), step=one.numbering.step)
+            for one in self._all)).as_bytes(connection)
+
+    @property
+    def all_visible(self) -> bool:
+        """Whether the rows alone show how far each sequence has come."""
+        return all(one.numbering.visible for one in self._all)
 
     def now(self, connection: Connection) -> Sequences:
         """Return them as they are now: a migration may have made, renamed or dropped some, or their columns."""
         return self if self._rows == _look_up(connection) else Sequences(connection, self._scope)
 
     def tell(self, connection: Connection) -> None:
-        """On the active gateway: put the last values where the other one sees them; only what has changed."""
-        if self._names:
-            connection.execute(_TELL, (self._names,), prepare=True)
+        """On the active gateway: write the positions that have changed, for the other one."""
+        if self._all:
+            with contextlib.suppress(LockNotAvailable), _impatient(connection):
+                connection.execute(self._tell, prepare=True)
 
     def keep_ahead(self, connection: Connection) -> int:
         """On the passive gateway, every second: move what is not far enough ahead; return how many were moved."""
-        return _count(connection, self._known)
+        with contextlib.suppress(LockNotAvailable), _impatient(connection):
+            return self._move(connection)
+        return 0
 
     def move(self, connection: Connection) -> int:
-        """At a promotion: the same, by the numbers in use alone; what was told before is behind already.
-
-        It waits for no other session: where one has locked a table, all sequences leap instead.
-        """
+        """At a promotion: the same. Where another session has locked a table, all sequences leap instead."""
         try:
             return self._move_or_leap(connection)
         except (ProgrammingError, InternalError):  # one is gone since they were looked up
             return self.now(connection)._move_or_leap(connection)
 
-    def rehearse(self, connection: Connection) -> None:
-        """On the passive gateway: let the move be planned on the connection that will do it (15 to 40 ms for 200)."""
-        with contextlib.suppress(LockNotAvailable):
-            self._move(connection)
+    def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+        """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
+        hidden = [one for one in self._all if not one.numbering.visible]
+        mentioned = set(connection.execute(_MENTIONED)) if hidden else set()
+        present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
+        trigger = sql.Identifier(SEQUENCE_TRIGGER)
+        for table in tables:
+            given = [f"{one.oid} {one.numbering.slack}" for one in hidden
+                     if (table.oid, one.oid) in mentioned or _feeds(one, table)]
+            for relation in table.relations if given else ():
+                if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
+                    yield sql.SQL("CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
+                                  "EXECUTE FUNCTION hsmx_cluster.tell_sequences({})").format(
+                        trigger, relation.identifier, listed(map(sql.Literal, given)))
+        for name, _ in present.values():
+            yield sql.SQL("DROP TRIGGER {} ON {}").format(trigger, sql.SQL(name))
 
     def _move_or_leap(self, connection: Connection) -> int:
         try:
-            return self._move(connection)
+            with _impatient(connection):
+                return self._move(connection)
         except LockNotAvailable:
             with connection.transaction():
-                return _count(connection, self._far)
+                return self._move(connection, leap=True)
 
-    def _move(self, connection: Connection) -> int:
-        with connection.transaction():
-            connection.execute(b"SET LOCAL lock_timeout = '5ms'")
-            return _count(connection, self._used)
+    def _move(self, connection: Connection, leap: bool = False) -> int:
+        if not self._all:
+            return 0
+        own, used = connection.execute(self._read_own if leap else self._read, prepare=True).fetchall()[0]
+        told: dict[str, list[int]] = defaultdict(list)
+        for name, value in connection.execute(_TOLD, prepare=True).fetchall():
+            told[name].append(value)
+        targets = {
+            one.oid: target for one, here, stored in zip(self._all, own, used, strict=True)
+            if (target := one.numbering.target(here, stored, told[one.label], leap)) is not None
+        }  # fmt: skip
+        if targets:
+            connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
+        return len(targets)
+
+
+@contextlib.contextmanager
+def _impatient(connection: Connection) -> Iterator[None]:
+    """A transaction that waits for no other session."""
+    with connection.transaction():
+        connection.execute(b"SET LOCAL lock_timeout = '5ms'")
+        yield
 
 
 def _look_up(connection: Connection) -> list[TupleRow]:
-    return connection.execute(_ALL.encode(), (SCHEMA,), prepare=True).fetchall()
+    return connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
 
 
-def _count(connection: Connection, statement: bytes) -> int:
-    row = connection.execute(statement, prepare=True).fetchone() if statement else None
-    return int(row[0]) if row else 0
+def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
+    local = {(one.schema, one.table) for one in scope.tables if one.kind == "local"}
+    whole = {(one.schema, one.table) for one in scope.shared() if not one.rows and not one.columns}
+    declared = {name for one in scope.shared() for name in one.sequences}
+    fed: dict[TupleRow, list[_Column]] = defaultdict(list)
+    for *sequence, schema, table, column, most, indexed in rows:
+        fed[tuple(sequence)] += [_Column((schema, table), column, most and int(most), indexed)] if column else []
+    for (oid, schema, name, start, step, least, most, cycles), columns in fed.items():
+        by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
+        if columns and not by_model and all(column.table in local for column in columns):
+            continue
+        fits = [column.most for column in columns if column.most is not None]
+        known = bool(columns) and not by_model
+        yield _Sequence(oid, (schema, name), Numbering(
+            start, step, max([least, *(-each - 1 for each in fits)]), min([most, *fits]), cycles,
+            visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
+            all_shared=known and all(column.table in whole for column in columns),
+        ), tuple(columns))  # fmt: skip
 
 
-def _statement(sequences: Iterable[_Sequence], told: bool) -> sql.Composed:
-    """Return one statement for all: planned once on a connection, it takes some 15 us for each sequence."""
-    rows = sql.SQL(", ").join(
-        sql.SQL("({}::oid, {}::numeric, {}::numeric, {}::numeric, {}::numeric, {}::numeric)").format(
-            sql.Literal(one.oid),
-            sql.Literal(one.increment),
-            sql.Literal(one.least),
-            sql.Literal(one.most),
-            one.used(),
-            one.told() if told else sql.SQL("NULL"),
-        )
-        for one in sequences
-    )
-    return sql.SQL(
-        "SELECT count(setval(seq, greatest(lowest, least(highest, last + {margin} * step))::bigint)) FROM (SELECT *, "
-        "CASE WHEN step > 0 THEN greatest(used, told) ELSE least(used, told) END AS last "
-        "FROM (VALUES {rows}) AS one (seq, step, lowest, highest, used, told)) AS sequence WHERE last IS NOT NULL AND "
-        "coalesce((pg_sequence_last_value(seq) - last) * sign(step) < {margin} * abs(step) / 2, true)"
-    ).format(rows=rows, margin=sql.Literal(MARGIN))
-
-
-def _leap(sequences: Iterable[_Sequence]) -> sql.Composed:
-    """Return one statement that moves all by :data:`LEAP` and looks at no table."""
-    rows = sql.SQL(", ").join(
-        sql.SQL("({}::oid, {}::numeric, {}::numeric, {}::numeric)").format(
-            sql.Literal(one.oid), sql.Literal(one.increment), sql.Literal(one.least), sql.Literal(one.most)
-        )
-        for one in sequences
-    )
-    return sql.SQL(
-        "SELECT count(setval(seq, greatest(lowest, least(highest, last + {leap} * step))::bigint)) FROM (SELECT *, "
-        "coalesce(pg_sequence_last_value(seq), CASE WHEN step > 0 THEN lowest ELSE highest END) AS last "
-        "FROM (VALUES {rows}) AS one (seq, step, lowest, highest)) AS sequence"
-    ).format(rows=rows, leap=sql.Literal(LEAP))
+def _feeds(sequence: _Sequence, table: SharedTable) -> bool:
+    declared = table.wanted.declared.sequences if table.wanted.declared else ()
+    return sequence.label in declared or sequence.name[1] in declared or any(
+        column.table == (table.schema, table.name) for column in sequence.columns)

@@ -57,7 +57,8 @@ def _former(connection: Connection) -> dict[str, str | None]:
     if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
         return {}
     # Version 0.1 has prepared this server and noted nothing: what is as it sets it is taken to be its own.
-    return {setting.name: None for setting in SETTINGS if present.get(setting.name) == setting.value}
+    released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
+    return {name: None for name, value in released.items() if present.get(name) == value}
 
 
 def _note(connection: Connection, former: Mapping[str, str | None]) -> None:

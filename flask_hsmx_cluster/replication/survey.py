@@ -24,14 +24,14 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
         return {**_identity(connection), "tables": {}, "shared_bytes": 0, "free_bytes": None,
                 "findings": [finding.as_dict() for finding in findings]}
     with failures("The shared tables cannot be looked at"):
-        layouts = catalogue.layouts(connection, catalogue.of_scope(scope))
+        layouts = catalogue.declared_layouts(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
             for name, declared in scope.digests().items()
         }
-        size, free = catalogue.shared_bytes(connection, scope), catalogue.free_bytes(connection)
-    names = [(each.schema, each.table) for each in scope.shared()]
-    findings = requirements.check(connection, names, checked_addresses(listen))
+        size = catalogue.shared_bytes(connection, catalogue.present(connection, scope))
+        free = catalogue.free_bytes(connection)
+    findings = requirements.check(connection, scope.shared_names(), checked_addresses(listen), scope)
     return {
         **_identity(connection), "tables": tables, "shared_bytes": size, "free_bytes": free,
         "findings": [finding.as_dict() for finding in blocking_first(findings)[:MOST_FINDINGS]],

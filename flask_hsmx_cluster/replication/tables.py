@@ -1,51 +1,61 @@
-"""The shared tables as a publisher publishes them: columns, key, condition of the rows."""
+"""The host's tables as PostgreSQL has them: names, columns, keys, partitions and constraints.
+
+Publishing, first copy, rejoin, comparison, quarantine and the checks all learn about a table here. :mod:`.rows` makes
+SQL of it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from functools import cached_property
+from typing import ClassVar, Final
 
 from psycopg import sql
 
 from ..errors import ClusterError
-from .database import Connection, table
-from .scope import Scope
-
-#: With these, both servers write every value as the same text.
-_CANONICAL = {
-    "TimeZone": "UTC", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "1",
-    "bytea_output": "hex", "xmlbinary": "base64", "client_encoding": "UTF8", "lc_monetary": "C",
-}  # fmt: skip
-
-_PUBLISHED = """
-SELECT p.schemaname, p.tablename, c.oid, coalesce(p.rowfilter, ''),
-       ARRAY(SELECT a.attname::text FROM pg_attribute a
-             WHERE a.attrelid = c.oid AND a.attnum > 0 AND a.attgenerated = '' AND a.attname = ANY(p.attnames)
-             ORDER BY a.attnum),
-       ARRAY(SELECT a.attname::text FROM {key} ORDER BY k.n),
-       ARRAY(SELECT format_type(a.atttypid, a.atttypmod) FROM {key} ORDER BY k.n)
-FROM pg_publication_tables p
-JOIN pg_namespace n ON n.nspname = p.schemaname
-JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.tablename
-WHERE p.pubname = ANY(%s)
-ORDER BY 1, 2
-""".replace("{key}", """pg_index i
-       CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
-       JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
-       WHERE i.indrelid = c.oid AND k.n <= i.indnkeyatts
-       AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END""")
-
-_COLUMNS = """
-SELECT a.attname FROM pg_attribute a
-WHERE a.attrelid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-ORDER BY a.attnum
-"""
+from .columns import Column, read_columns
+from .database import Connection
+from .scope import Scope, TableScope, condition_columns
 
 #: Schema and name of a table.
 Name = tuple[str, str]
-#: Values of a table's key, as text.
-Key = tuple[str, ...]
+
+#: Each wanted table, followed by its partitions.
+_RELATIONS: Final = b"""
+SELECT w.place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
+       c.relkind IN ('r', 'p') AND c.relpersistence = 'p', c.relreplident::text
+FROM unnest(%s::text[], %s::text[]) WITH ORDINALITY AS w (schema_name, table_name, place)
+CROSS JOIN LATERAL (SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
+                    WHERE s.nspname = w.schema_name AND r.relname = w.table_name) AS root
+CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partition_tree(root.oid)) AS part (oid, level)
+JOIN pg_class c ON c.oid = part.oid JOIN pg_namespace n ON n.oid = c.relnamespace
+ORDER BY w.place, part.level, c.oid
+"""
+# A first copy marks indexes as invalid for a while. The one that identifies rows still counts.
+_INDEXES: Final = b"""
+SELECT i.indrelid,
+       ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
+             JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
+             WHERE k.n <= i.indnkeyatts ORDER BY k.n),
+       c.relname::text, i.indexprs IS NULL AND i.indpred IS NULL, i.indisunique, i.indimmediate, i.indisprimary,
+       i.indisreplident, regexp_replace(pg_get_indexdef(i.indexrelid), '^.* USING ', '')
+FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
+    AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
+"""
+# PostgreSQL records no dependency on its own functions, such as now(): only the expression names them.
+_CHECKS: Final = rb"""
+SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQLVALUEFUNCTION' AND NOT EXISTS (
+    SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called JOIN pg_proc p ON p.oid = called[1]::oid
+    WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)
+FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'
+"""
+_PUBLISHED: Final = b"""
+SELECT schemaname::text, tablename::text, attnames::text[], coalesce(rowfilter, '') FROM pg_publication_tables
+WHERE pubname = ANY(%s) ORDER BY 1, 2
+"""
 
 
 class SchemaMismatch(ClusterError):
@@ -55,107 +65,208 @@ class SchemaMismatch(ClusterError):
 
 
 @dataclass(frozen=True)
-class SharedTable:
-    """One table that is published.
+class Wanted:
+    """A table that is to be described, and what of it is shared.
 
-    :param oid: the publisher's.
-    :param columns: the shared columns.
-    :param key: columns of the replica identity, or of the primary key where that is the whole row; () if there is none.
-    :param key_types: their types in SQL.
-    :param rows: SQL condition of the shared rows; "": all of them.
-    :param mirrored: pairs of columns of which each gateway's first is the other one's second.
+    :param columns: those that are replicated; None: all.
+    :param rows: SQL condition of the shared rows; "": all.
+    :param declared: what the host says of it, if that is known.
+    """
+
+    schema: str
+    table: str
+    columns: tuple[str, ...] | None = None
+    rows: str = ""
+    declared: TableScope | None = None
+
+
+@dataclass(frozen=True)
+class Index:
+    """A unique index, or that of an exclusion constraint.
+
+    :param plain: it has neither an expression nor a condition.
+    :param immediate: it is not deferrable.
+    :param chosen: it is the table's ``REPLICA IDENTITY USING INDEX``.
+    """
+
+    columns: tuple[str, ...]
+    name: str
+    plain: bool
+    unique: bool
+    immediate: bool
+    primary: bool
+    chosen: bool
+    definition: str
+
+
+@dataclass(frozen=True)
+class Relation:
+    """A table, or one of its partitions.
+
+    :param logged: it is a table whose changes are in the write-ahead log.
+    :param identity: its replica identity: ``d`` the primary key, ``i`` an index, ``f`` the whole row, ``n`` none.
+    :param checks: by definition, whether a row that is stored is sure to pass that CHECK constraint again.
     """
 
     schema: str
     name: str
     oid: int
-    columns: tuple[str, ...]
-    key: tuple[str, ...]
-    key_types: tuple[str, ...]
-    rows: str = ""
-    mirrored: tuple[tuple[str, str], ...] = ()
+    partitioned: bool
+    logged: bool
+    identity: str
+    indexes: tuple[Index, ...]
+    checks: Mapping[str, bool]
 
     def __str__(self) -> str:
         return self.name if self.schema == "public" else f"{self.schema}.{self.name}"
 
-    def as_peer(self) -> SharedTable:
-        """Return the table as the other gateway has it: the same values are in the columns in this order."""
-        swapped = dict(pair for one, other in self.mirrored for pair in ((one, other), (other, one)))
-        return replace(self, columns=tuple(swapped.get(column, column) for column in self.columns))
-
     @property
     def identifier(self) -> sql.Identifier:
-        return table(self.schema, self.name)
+        return sql.Identifier(self.schema, self.name)
 
     @property
-    def condition(self) -> sql.Composable:
-        """SQL that is true for the shared rows."""
-        return sql.SQL("({})").format(sql.SQL(self.rows)) if self.rows else sql.SQL("true")
+    def only(self) -> sql.Composed:
+        """SQL for its own rows: with those of its partitions, without those of tables that inherit from it."""
+        return sql.SQL("{}" if self.partitioned else "ONLY {}").format(self.identifier)
+
+
+@dataclass(frozen=True)
+class SharedTable(Relation):
+    """A table of which something is shared.
+
+    :param every: all its columns, by name.
+    """
+
+    partitions: tuple[Relation, ...]
+    every: Mapping[str, Column]
+    wanted: Wanted
 
     @property
-    def shared_rows(self) -> sql.Composed:
-        """SQL of a source for FROM that has the shared columns of the shared rows only: the peer may read no others."""
-        return sql.SQL("(SELECT {} FROM {} WHERE {})").format(
-            identifiers(self.columns), self.identifier, self.condition
-        )
+    def relations(self) -> tuple[Relation, ...]:
+        return (self, *self.partitions)
+
+    @property
+    def rows(self) -> str:
+        """SQL condition of the shared rows; "": all."""
+        return self.wanted.rows
+
+    @cached_property
+    def columns(self) -> tuple[str, ...]:
+        """The columns that are replicated."""
+        chosen = self.every if self.wanted.columns is None else self.wanted.columns
+        return tuple(name for name in chosen if name in self.every and not self.every[name].generated)
+
+    @cached_property
+    def local(self) -> tuple[str, ...]:
+        """The columns that each gateway stores for itself."""
+        return tuple(name for name, column in self.every.items() if not column.generated and name not in self.columns)
+
+    @cached_property
+    def filtered_by(self) -> tuple[str, ...]:
+        """The columns that decide whether a row is shared."""
+        return condition_columns(self.wanted.declared.rows) if self.wanted.declared else ()
+
+    @cached_property
+    def key_index(self) -> Index | None:
+        """The index that identifies a row on both gateways; None if only the whole row does."""
+        declared = set(self.wanted.declared.key if self.wanted.declared else ())
+        return min(
+            filter(self._identifies, self.indexes), default=None,
+            key=lambda one: (not one.immediate, not one.chosen, not one.primary, set(one.columns) != declared,
+                             len(one.columns), one.columns),
+        )  # fmt: skip
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """The columns of :attr:`key_index`."""
+        return self.key_index.columns if self.key_index else ()
+
+    @property
+    def by_whole_row(self) -> bool:
+        """Whether PostgreSQL needs a whole row to find it: it accepts no deferrable key."""
+        return self.key_index is None or not self.key_index.immediate
+
+    @cached_property
+    def pinned(self) -> tuple[str, ...]:
+        """The replicated columns that cannot be updated row by row: a value may be passing to another row."""
+        indexes = [index for relation in self.relations for index in relation.indexes]
+        unique = {name for index in indexes for name in index.columns}
+        if not all(index.plain for index in indexes) or any(self.every[name].generated for name in unique):
+            return self.columns
+        return tuple(name for name in self.columns if name in unique or self.every[name].fixed)
+
+    def swapped(self, column: str) -> str:
+        """Return which column of the other gateway holds what this one holds here."""
+        return self.wanted.declared.swapped(column) if self.wanted.declared else column
+
+    def _identifies(self, index: Index) -> bool:
+        fits = set(self.filtered_by) <= set(index.columns) <= set(self.columns)
+        return fits and index.plain and index.unique and all(
+            self.every[name].required and self.swapped(name) == name for name in index.columns)
+
+
+def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, SharedTable]:
+    """Return tables by their names. Those that do not exist are left out."""
+    indexes: dict[int, list[Index]] = defaultdict(list)
+    checks: dict[int, dict[str, bool]] = defaultdict(dict)
+    trees: dict[int, list[Relation]] = defaultdict(list)
+    with connection.transaction():
+        _qualify_names(connection)
+        names = [each.schema for each in wanted], [each.table for each in wanted]
+        relations = connection.execute(_RELATIONS, names).fetchall()
+        oids = [row[3] for row in relations]
+        for oid, key, *facts in connection.execute(_INDEXES, (oids,)):
+            indexes[oid].append(Index(tuple(key), *facts))
+        for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
+            checks[oid][definition] = steady
+        for place, schema, name, oid, partitioned, logged, identity in relations:
+            relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
+            trees[place - 1].append(relation)
+        columns = read_columns(connection, [tree[0].oid for tree in trees.values()])
+    return {
+        (root.schema, root.name): SharedTable(
+            **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place])
+        for place, (root, *partitions) in trees.items()
+    }  # fmt: skip
+
+
+def published(connection: Connection, publications: Iterable[str], scope: Scope | None = None) -> list[Wanted]:
+    """Return what a database publishes, the cluster's own tables included."""
+    with connection.transaction():
+        _qualify_names(connection)
+        rows = connection.execute(_PUBLISHED, (list(publications),)).fetchall()
+    return [
+        Wanted(schema, name, tuple(columns or ()), where, scope.find(schema, name) if scope else None)
+        for schema, name, columns, where in rows
+    ]
 
 
 def shared_tables(
-    publisher: Connection, publications: Sequence[str], scope: Scope | None = None
+    publisher: Connection, publications: Iterable[str], scope: Scope | None = None
 ) -> dict[Name, SharedTable]:
     """Return the tables of these publications.
 
     :param scope: says which columns are mirrored.
     """
-    with publisher.transaction():
-        # Types in conditions are written with their schema.
-        publisher.execute("SET LOCAL search_path = pg_catalog")
-        rows = publisher.execute(_PUBLISHED.encode(), (list(publications),)).fetchall()
-    tables = {}
-    for schema, name, oid, where, columns, key, types in rows:
-        declared = scope.find(schema, name) if scope else None
-        usable = set(key) <= set(columns)
-        tables[schema, name] = SharedTable(
-            schema, name, oid, tuple(columns), tuple(key) if usable else (), tuple(types) if usable else (), where,
-            declared.mirrored if declared else (),
-        )  # fmt: skip
-    return tables
+    return describe(publisher, published(publisher, publications, scope))
 
 
-def local_columns(connection: Connection, shared: SharedTable) -> tuple[str, ...]:
-    """Return the columns that a table has here beside the shared ones.
+def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
+    """Return the other gateway's tables as they are here.
 
-    :raises SchemaMismatch: the table, or one of its shared columns, is missing here.
+    :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
     """
-    name = shared.identifier.as_string(connection)
-    here = [column for (column,) in connection.execute(_COLUMNS.encode(), (name,))]
-    if missing := [column for column in shared.columns if column not in here]:
-        raise SchemaMismatch(
-            f"The table {shared} is missing here." if not here else
-            f"The table {shared} has no column {', '.join(missing)} here.",
-            "Bring both gateways to the same version of the software; the passive one is migrated first.",
-        )
-    return tuple(column for column in here if column not in shared.columns)
+    found = describe(own, [replace(each.wanted, columns=each.columns) for each in tables])
+    remedy = "Bring both gateways to the same version of the software; the passive one is migrated first."
+    for each in tables:
+        here = found.get((each.schema, each.name))
+        if here is None:
+            raise SchemaMismatch(f"The table {each} is missing here.", remedy)
+        if missing := [column for column in each.columns if column not in here.columns]:
+            raise SchemaMismatch(f"The table {each} has no column {', '.join(missing)} here.", remedy)
+    return found
 
 
-def canonical(connection: Connection) -> None:
-    """Let a session write values from now on as every other one does; outside of a transaction."""
-    connection.execute(
-        b"SELECT set_config(name, value, false) FROM unnest(%s::text[], %s::text[]) AS s (name, value)",
-        (list(_CANONICAL), list(_CANONICAL.values())),
-    )
-
-
-def identifiers(names: Iterable[str], prefix: str = "") -> sql.Composed:
-    """Return column names, quoted and separated by commas.
-
-    :param prefix: alias of the table that they belong to.
-    """
-    return sql.SQL(", ").join(sql.Identifier(prefix, name) if prefix else sql.Identifier(name) for name in names)
-
-
-def same_key(columns: Iterable[str], one: str, other: str) -> sql.Composed:
-    """Return the SQL condition that two aliases agree in these columns."""
-    return sql.SQL(" AND ").join(
-        sql.SQL("{} = {}").format(sql.Identifier(one, name), sql.Identifier(other, name)) for name in columns
-    )
+def _qualify_names(connection: Connection) -> None:
+    """Let PostgreSQL write types and functions with their schema, in this transaction."""
+    connection.execute("SET LOCAL search_path = pg_catalog")

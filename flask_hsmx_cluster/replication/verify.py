@@ -19,8 +19,9 @@ from psycopg import sql
 
 from . import channel
 from .database import Connection, DatabaseFailure, failures, one
+from .rows import Key, Rows, listed, row_text, text
 from .scope import Scope
-from .tables import Key, SharedTable, canonical, identifiers, same_key, shared_tables
+from .tables import SharedTable, counterparts, shared_tables
 
 #: Rows of one chunk.
 CHUNK: Final = 10_000
@@ -119,20 +120,20 @@ def verify(
     :param active: where writes go on. Both connections in autocommit mode and used by nobody else meanwhile.
     :param passive_id: node id of the passive gateway.
     :param chunk: rows of one chunk.
-    :raises DatabaseFailure: one of them fails, or lacks a table or column, or the passive one is still catching up.
+    :raises DatabaseFailure: one of them fails, or the passive one is still catching up.
+    :raises SchemaMismatch: the passive one lacks a table or column.
     """
     begun = time.monotonic()
     subscriptions = channel.subscriptions(scope)
     publications = [name for subscription in subscriptions for name in channel.TAKES[subscription]]
     slots = tuple(channel.slot_of(subscription, passive_id) for subscription in subscriptions)
     with failures("The data cannot be compared"), ThreadPoolExecutor(1) as beside:
-        for connection in (active, passive):
-            canonical(connection)
         tables = list(shared_tables(active, publications, scope).values())
+        ours = counterparts(passive, tables)
         expected = [_expected(active, table) for table in tables]
         results: list[TableResult] = []
         for number, table in enumerate(tables):
-            compare = _Comparison(active, passive, table, slots, beside)
+            compare = _Comparison(active, passive, table, ours[table.schema, table.name], slots, beside)
             before, after = sum(each.rows for each in results), sum(expected[number + 1 :])
             for rows in compare.walk(chunk):
                 here = max(rows, expected[number])
@@ -146,11 +147,11 @@ class _Comparison:
     """The comparison of one table that goes on."""
 
     def __init__(
-        self, active: Connection, passive: Connection, table: SharedTable, slots: tuple[str, ...],
+        self, active: Connection, passive: Connection, table: SharedTable, here: SharedTable, slots: tuple[str, ...],
         beside: ThreadPoolExecutor,
     ) -> None:
         self._active, self._passive = active, passive
-        self._table, self._mirror = table, table.as_peer()
+        self._table, self._source, self._mirror = table, Rows(table), Rows(table, here)
         self._slots = slots
         self._beside = beside
         self._rows = self._unsettled = 0
@@ -163,12 +164,12 @@ class _Comparison:
             yield from self._whole()
             return
         upto: Key | None = None
-        part, here = next_chunk(self._active, self._table, upto, chunk)
+        part, here = next_chunk(self._active, self._source, upto, chunk)
         while not self._incomplete:
             there = self._beside.submit(digest, self._passive, self._mirror, part)
             upto = part.upto
             # The active gateway reads the next chunk while the passive one reads this.
-            following = next_chunk(self._active, self._table, upto, chunk) if upto is not None else None
+            following = next_chunk(self._active, self._source, upto, chunk) if upto is not None else None
             if there.result() != here:
                 self._compare(part)
             self._rows += here.rows
@@ -185,10 +186,10 @@ class _Comparison:
     def _whole(self) -> Iterator[int]:
         """Compare a table without key."""
         for _ in range(ROUNDS):
-            before = digest(self._active, self._table, Range())
+            before = digest(self._active, self._source, Range())
             self._wait_for_apply()
             there = digest(self._passive, self._mirror, Range())
-            after = digest(self._active, self._table, Range())
+            after = digest(self._active, self._source, Range())
             self._rows = after.rows
             if there in (before, after):
                 break
@@ -203,7 +204,7 @@ class _Comparison:
     def _compare(self, part: Range) -> None:
         """Find the rows of a chunk that really differ."""
         other = self._beside.submit(row_digests, self._passive, self._mirror, part)
-        here = row_digests(self._active, self._table, part)
+        here = row_digests(self._active, self._source, part)
         open_keys = differing(here, other.result())
         for number in range(ROUNDS):
             if not open_keys:
@@ -220,10 +221,10 @@ class _Comparison:
 
     def _settle(self, keys: Collection[Key]) -> set[Key]:
         """Read rows again; returns those of which nothing can be said yet."""
-        before = digests_of(self._active, self._table, keys)
+        before = digests_of(self._active, self._source, keys)
         self._wait_for_apply()
         there = digests_of(self._passive, self._mirror, keys)
-        after = digests_of(self._active, self._table, keys)
+        after = digests_of(self._active, self._source, keys)
         left = set()
         for key in keys:
             values = before.get(key), after.get(key)
@@ -248,45 +249,37 @@ class _Comparison:
 # Digests -----------------------------------------------------------------------------------------------------------
 
 
-def next_chunk(connection: Connection, table: SharedTable, after: Key | None, size: int) -> tuple[Range, Digest]:
+def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int) -> tuple[Range, Digest]:
     """Return the range of the next rows behind a key, and their digest; the last range is open."""
     query = sql.SQL(
         "WITH part AS MATERIALIZED (SELECT {key}, {row} AS digest FROM {rows} AS t WHERE {where} "
-        "ORDER BY {key} LIMIT {size}) "
-        "SELECT count(*), coalesce(sum(digest), 0), (SELECT ARRAY[{texts}] FROM part ORDER BY {down} LIMIT 1) FROM part"
+        "ORDER BY {key} LIMIT {size}) SELECT count(*), coalesce(sum(digest), 0), "
+        "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
     ).format(
-        key=identifiers(table.key), row=_row_digest(table), rows=table.shared_rows, where=_in(table, Range(after)),
-        size=size, texts=_texts(table, "part"),
-        down=sql.SQL(", ").join(sql.SQL("{} DESC").format(sql.Identifier(name)) for name in table.key),
+        key=listed(rows.key("t")), row=_row_digest(rows), rows=rows.source, where=_in(rows, Range(after)), size=size,
+        texts=_key_texts(rows), down=listed(sql.SQL("{} DESC").format(each) for each in rows.key("t")),
     )  # fmt: skip
-    rows, total, last = connection.execute(query).fetchone() or (0, 0, None)
-    return Range(after, tuple(last) if rows == size else None), Digest(rows, int(total))
+    count, total, last = connection.execute(query).fetchone() or (0, 0, None)
+    return Range(after, tuple(last) if count == size else None), Digest(count, int(total))
 
 
-def digest(connection: Connection, table: SharedTable, part: Range) -> Digest:
+def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
     """Return the digest of a range."""
     query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
-        _row_digest(table), table.shared_rows, _in(table, part)
-    )
-    rows, total = connection.execute(query).fetchone() or (0, 0)
-    return Digest(rows, int(total))
+        _row_digest(rows), rows.source, _in(rows, part))
+    count, total = connection.execute(query).fetchone() or (0, 0)
+    return Digest(count, int(total))
 
 
-def row_digests(connection: Connection, table: SharedTable, part: Range) -> Digests:
+def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
     """Return the digest of each row of a range."""
-    query = sql.SQL("SELECT {}, {} FROM {} AS t WHERE {}").format(
-        _texts(table, "t"), _row_digest(table), table.shared_rows, _in(table, part)
-    )
-    return {tuple(key): value for *key, value in connection.execute(query)}
+    return _digests(connection, rows, sql.SQL("WHERE {}").format(_in(rows, part)))
 
 
-def digests_of(connection: Connection, table: SharedTable, keys: Collection[Key]) -> Digests:
+def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
     """Return the digest of each row that is there of these."""
-    query = sql.SQL("SELECT {}, {} FROM {} AS t JOIN {} ON {}").format(
-        _texts(table, "t"), _row_digest(table), table.shared_rows, keys_source(table, keys),
-        same_key(table.key, "t", "k"),
-    )  # fmt: skip
-    return {tuple(key): value for *key, value in connection.execute(query)}
+    return _digests(connection, rows, sql.SQL("JOIN {} AS k ON {}").format(
+        rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))))
 
 
 def differing(one_side: Digests, other_side: Digests) -> set[Key]:
@@ -294,34 +287,28 @@ def differing(one_side: Digests, other_side: Digests) -> set[Key]:
     return {key for key, _ in one_side.items() ^ other_side.items()}
 
 
-def keys_source(table: SharedTable, keys: Collection[Key]) -> sql.Composed:
-    """Return SQL of a source for FROM that has these keys, with the alias ``k``."""
-    arrays = sql.SQL(", ").join(
-        sql.SQL("{}::{}[]").format(sql.Literal(list(values)), sql.SQL(type_name))
-        for values, type_name in zip(zip(*keys, strict=True), table.key_types, strict=True)
-    )
-    return sql.SQL("unnest({}) AS k ({})").format(arrays, identifiers(table.key))
+def _digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
+    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(_key_texts(rows), _row_digest(rows), rows.source, which)
+    return {tuple(key): value for *key, value in connection.execute(query)}
 
 
-def _row_digest(table: SharedTable) -> sql.Composed:
-    return sql.SQL("hashtextextended(ROW({})::text, 0)").format(identifiers(table.columns, "t"))
+def _row_digest(rows: Rows) -> sql.Composed:
+    return sql.SQL("hashtextextended({}, 0)").format(row_text(rows.fields("t")))
 
 
-def _texts(table: SharedTable, alias: str) -> sql.Composed:
-    return sql.SQL(", ").join(sql.SQL("{}::text").format(sql.Identifier(alias, name)) for name in table.key)
+def _key_texts(rows: Rows) -> sql.Composed:
+    return listed(map(text, rows.key("t")))
 
 
-def _in(table: SharedTable, part: Range) -> sql.Composable:
+def _in(rows: Rows, part: Range) -> sql.Composable:
     conditions = [
-        sql.SQL("({}) {} ({})").format(
-            identifiers(table.key, "t"), sql.SQL(sign), sql.SQL(", ").join(
-                sql.SQL("{}::{}").format(sql.Literal(value), sql.SQL(type_name))
-                for value, type_name in zip(bound, table.key_types, strict=True)))
+        rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
         for sign, bound in ((">", part.after), ("<=", part.upto)) if bound is not None
     ]  # fmt: skip
     return sql.SQL(" AND ").join(conditions) if conditions else sql.SQL("true")
 
 
 def _expected(connection: Connection, table: SharedTable) -> int:
-    name = table.identifier.as_string(connection)
-    return max(0, int(one(connection, "SELECT reltuples::bigint FROM pg_class WHERE oid = to_regclass(%s)", name) or 0))
+    oids = [relation.oid for relation in table.relations if not relation.partitioned]
+    query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
+    return int(one(connection, query, oids) or 0)

@@ -36,7 +36,7 @@ READY = {
     "wal_level": "logical",
     "wal_retrieve_retry_interval": "100ms",
     "wal_sender_timeout": "3s",
-    "wal_receiver_timeout": "3s",
+    "wal_receiver_timeout": "10min",
     "wal_receiver_status_interval": "1s",
     "max_replication_slots": "20",
     "max_wal_senders": "20",
@@ -114,7 +114,8 @@ class PostgresServer:
 
     def connect(self, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
         """Open a connection; parameters replace those of :attr:`dsn`. It commits each statement by itself."""
-        return psycopg.connect(self.dsn, **{"autocommit": True, "connect_timeout": 10, **parameters})
+        usual = {"autocommit": True, "connect_timeout": 10, "client_encoding": "UTF8"}
+        return psycopg.connect(self.dsn, **{**usual, **parameters})
 
     # Its life
 

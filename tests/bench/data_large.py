@@ -8,11 +8,15 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
+
+from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication import channel, forming, synchrony
 from flask_hsmx_cluster.replication.database import connect, one
@@ -21,8 +25,10 @@ from flask_hsmx_cluster.replication.gateways import Gateways
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
+from tests.replication.conftest import FOLLOWER, PASSWORD
 from tests.replication.side import NODE_IDS, Side, wait_until
 
+from .contents import differing
 from .data_lab import hotel, server_of
 from .servers import two_servers
 from .stages import Figures, Run, Stage
@@ -48,6 +54,10 @@ END LOOP; END $$"""
 _FILL = """INSERT INTO voucher (id, code, hours, devices, note, state, created_at)
 SELECT row, left(md5(row::text), 14), 1, 1, repeat('n', 30), 'unused', now()
 FROM generate_series({first}, {last}) AS row"""
+_AT_ONCE = {
+    "local": ("backup (name, made_at, size)", "n, now(), n"),
+    "bulk": ("accounting (session, interim, mac, received_bytes, sent_bytes, at)", "'large', n, '', n, n, now()"),
+}
 #: Number of the first row of the large table; smaller ones are for what is written later.
 LARGE = 1_000_000_000
 
@@ -109,6 +119,34 @@ def _large(pair: Lab) -> None:
 
 
 @contextlib.contextmanager
+def _large_transaction(kind: str) -> Iterator[Run]:
+    """One transaction of half as many rows during sales. *In step*: from its commit until both confirm and have all."""
+    table, values = _AT_ONCE[kind]
+
+    def run() -> Figures:
+        with hotel() as pair:
+            active = pair.ready()
+            with pair.clients() as clients, server_of(active).connect(user="hsmx") as connection:
+                connection.execute(f"INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS // 2}) n")
+                committed, position = time.monotonic(), one(connection, "SELECT pg_current_wal_lsn()::text")
+                while one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
+                    if time.monotonic() > committed + FORMED_WITHIN_S:
+                        raise LabError("the other gateway does not get past the transaction")
+                    time.sleep(0.2)
+                pair.wait_until_in_order(active)
+                in_step_s = time.monotonic() - committed
+            passive = pair.lab.other(active)
+            with server_of(active).connect() as here, server_of(passive).connect() as there:
+                wait_until(lambda: not differing(here, there))
+            if active.role() != "active" or clients.acknowledged() - pair.names(passive, clients.writers.first):
+                raise LabError("the role has moved, or a sale is missing")
+            gaps = (later.answered - sale.answered for sale, later in itertools.pairwise(clients.sales))
+            return {f"sale_wait_5m_{kind}": max(gaps) * 1000, f"in_step_5m_{kind}": in_step_s}
+
+    yield run
+
+
+@contextlib.contextmanager
 def _forming() -> Iterator[Run]:
     """The first copy of a large table that is indexed twice, and the same with PostgreSQL's own tools."""
     scope = Scope((TableScope("public", "voucher", "shared"),))
@@ -140,8 +178,8 @@ def _first_copy(active: Side, passive: Side) -> None:
     with connect(passive.server.dsn) as own, connect(active.server.dsn) as peer:
         between = Gateways(
             own, peer, lambda: connect(passive.server.dsn),
-            lambda **parameters: connect(active.server.dsn, **parameters), active.server.dsn, passive.node_id,
-            active.node_id,
+            lambda **parameters: connect(active.server.dsn, **parameters),
+            make_conninfo(active.server.dsn, user=FOLLOWER, password=PASSWORD), passive.node_id, active.node_id,
         )  # fmt: skip
         forming.first_copy(between, passive.scope, "its system", Progress())
 
@@ -177,4 +215,6 @@ STAGES = (
     Stage({"rejoin_100k": "ms"}, _many_missed),
     Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _much_missed, takes_long=True),
     Stage({"forming_10m_ratio": "ratio", "forming_10m": "s"}, _forming, takes_long=True),
+    *(Stage({f"sale_wait_5m_{kind}": "ms", f"in_step_5m_{kind}": "s"}, partial(_large_transaction, kind), True)
+      for kind in _AT_ONCE),
 )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
+from tests.replication.conftest import make_follower
 from tests.replication.side import NODE_IDS, Side, wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
@@ -28,6 +29,7 @@ def two_servers() -> Iterator[tuple[PostgresServer, PostgresServer]]:
             undo.callback(server.remove)
             server.create()
             server.start()
+            make_follower(server)
         yield a, b
 
 

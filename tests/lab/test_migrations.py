@@ -139,6 +139,19 @@ def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
     wait_until(lambda: not any("apply_stopped" in key for key in {**alarms(active), **alarms(passive)}), described(lab))
 
 
+def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: Gateway) -> None:
+    passive = unformed.other(active)
+    for gateway in (passive, active):
+        with connect(gateway) as connection:
+            connection.execute("CREATE TABLE printed (voucher integer REFERENCES voucher)")
+    with connect(active) as connection:
+        sell(connection)
+        connection.execute("TRUNCATE voucher RESTART IDENTITY CASCADE")
+        after = sell(connection)
+    wait_until(lambda: vouchers(passive) == {after} and synchronous(active), described(unformed))
+    wait_until(lambda: "apply_stopped" not in alarms(passive), described(unformed))
+
+
 def test_a_gateway_that_was_left_behind_does_not_begin_to_follow_and_says_why(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:

@@ -66,14 +66,28 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
         for server in (pair.a, pair.b):
             server.create()
             spoil_home(server.directory)
-            hba = server.data / "pg_hba.conf"
-            hba.write_text(f"local all +{BY_PASSWORD} scram-sha-256\n{hba.read_text()}")
-            shutil.copy2(hba, server.directory)
+            ask_for_passwords(server)
+            shutil.copy2(server.data / "pg_hba.conf", server.directory)
             server.start()
         yield pair
     finally:
         for server in (pair.a, pair.b):
             server.remove()
+
+
+def ask_for_passwords(server: PostgresServer) -> None:
+    hba = server.data / "pg_hba.conf"
+    if (line := f"local all +{BY_PASSWORD} scram-sha-256\n") not in hba.read_text():
+        hba.write_text(line + hba.read_text())
+
+
+def make_follower(server: PostgresServer) -> None:
+    """Make the role as which another server subscribes to this one."""
+    ask_for_passwords(server)
+    with server.connect() as connection:
+        connection.execute("SELECT pg_reload_conf()")
+        connection.execute(f"CREATE ROLE {BY_PASSWORD}")
+        connection.execute(f"CREATE ROLE {FOLLOWER} SUPERUSER LOGIN PASSWORD '{PASSWORD}' IN ROLE {BY_PASSWORD}")
 
 
 def spoil_home(home: Path) -> None:
@@ -172,6 +186,5 @@ def renew(server: PostgresServer) -> None:
                 connection.execute(sql.SQL(drop).format(sql.Identifier(name)))
         names = {"database": sql.Identifier(DATABASE), "owner": sql.Identifier(OWNER)}
         connection.execute(sql.SQL("CREATE ROLE {owner} LOGIN").format(**names))
-        connection.execute(f"CREATE ROLE {BY_PASSWORD}")
-        connection.execute(f"CREATE ROLE {FOLLOWER} SUPERUSER LOGIN PASSWORD '{PASSWORD}' IN ROLE {BY_PASSWORD}")
         connection.execute(sql.SQL("CREATE DATABASE {database} OWNER {owner}").format(**names))
+    make_follower(server)

@@ -8,7 +8,7 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, channel, followed, promotion, schema
+from flask_hsmx_cluster.replication import access, catalogue, channel, followed, promotion, schema
 from flask_hsmx_cluster.replication.database import Connection, connect, one
 from flask_hsmx_cluster.replication.gateways import Gateways
 from flask_hsmx_cluster.replication.names import PEER_ROLE
@@ -83,12 +83,13 @@ class TwoGateways:
 
     def __init__(self, pair: Pair, tables: str = TABLES, scope: Scope = SCOPE) -> None:
         self.a, self.b = Gateway("a", pair.a), Gateway("b", pair.b)
-        self.scope = scope
+        declared = scope
         self.term = 1
         for own, other in ((self.a, self.b), (self.b, self.a)):
             own.execute(tables)
             make_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
+            self.scope = scope = catalogue.present(own.connection, declared)
             channel.publish(own.connection, scope)
             for statement in mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())

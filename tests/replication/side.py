@@ -114,7 +114,6 @@ class Side:
 
     def tend_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
-        self.sequences.keep_ahead(self.connection)
         promotion.rehearse(self.promoter, self.sequences)
         channel.advance_slots(self.connection, self.scope, self.peer_id)
         channel.streams(self.connection)

@@ -29,7 +29,7 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
         for name in TABLES:
             gateway.execute(f"ALTER TABLE {name} OWNER TO {OWNER}")
         guard.arm(gateway.connection, SCOPE)
-        aside.keep(gateway.connection, "public", "voucher")
+        aside.keep(gateway.connection, [("public", "voucher")])
     guard.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()

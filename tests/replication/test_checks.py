@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.setup import Setup
 from flask_hsmx_cluster.replication.survey import survey
-from flask_hsmx_cluster.replication.tables import SchemaMismatch
+from flask_hsmx_cluster.replication.tables import SchemaMismatch, published
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -147,7 +147,7 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
         channel.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
     done = checks.take_up(gateways.b.connection, gateways.a.connection, MORE)
-    assert done == ["bill: copied, and followed from now on"]
+    assert done == ["bill: being copied, and followed afterwards"]
     gateways.a.execute("INSERT INTO bill VALUES (3, 30)")
     wait_for(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
     (kept,) = gateways.b.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'hsmx_cluster_aside'")
@@ -233,7 +233,8 @@ PARTS = Scope((TableScope("public", "part", "shared"),))
 
 def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
     result = looked(parts, PARTS)
-    assert (result.renew, result.done, keys(result.findings) - {"database_disk"}) == (False, [], set())
+    assert (result.renew, result.done) == (False, [])
+    assert keys(result.findings) - {"database_disk"} == {"database_durability"}, "these servers have fsync = off"
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
     result = looked(parts, PARTS)
     assert result.renew and result.done == ["the guard is put on public.part_2"]
@@ -242,16 +243,18 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
 
 
 def test_a_guard_that_was_disabled_is_armed_again(parts: Gateway) -> None:
+    parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {guard.TRIGGER}")
     assert checks.unguarded(parts.connection, PARTS) == ["public.part_1"]
 
 
-def test_a_lost_key_and_an_unknown_trigger_are_findings(parts: Gateway) -> None:
+def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gateway) -> None:
     parts.execute("CREATE FUNCTION noop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'")
     parts.execute("CREATE TRIGGER sneaky BEFORE INSERT ON part_1 FOR EACH ROW EXECUTE FUNCTION noop()")
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
     parts.execute("ALTER TABLE part DROP CONSTRAINT part_pkey")
-    assert {"table_trigger", "table_identity"} <= keys(looked(parts, PARTS).findings)
+    result = looked(parts, PARTS)
+    assert result.renew and "table_trigger" in keys(result.findings)
 
 
 def test_the_log_kept_for_an_absent_gateway_is_told_long_before_its_bound() -> None:
@@ -368,6 +371,6 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         replicator.configure(setup, keep_lease=True)
         state = checked()
         assert not state["renew"] and "table_missing" not in {finding["key"] for finding in state["findings"]}
-        assert {one.table for one in catalogue.published(connection, channel.TAKES["hsmx_cluster_bulk"])} == {"bill"}
+        assert {one.table for one in published(connection, channel.TAKES["hsmx_cluster_bulk"])} == {"bill"}
         assert checks.unguarded(connection, declared) == []
         replicator.close()

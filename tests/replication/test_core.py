@@ -296,7 +296,7 @@ def test_contents_are_equal_after_each_turn_round(following: tuple[Side, Side]) 
     assert_disjoint(*drawn)
 
 
-def test_truncate_travels_only_where_all_rows_are_shared(following: tuple[Side, Side]) -> None:
+def test_truncate_leaves_the_other_gateway_its_own_rows(following: tuple[Side, Side]) -> None:
     a, b = following
     for side in (a, b):
         with client(side) as connection:
@@ -307,8 +307,7 @@ def test_truncate_travels_only_where_all_rows_are_shared(following: tuple[Side, 
         connection.execute("INSERT INTO some_rows VALUES ('shared', 2, 'after')")
     b.wait_for(a)
     assert rows(b, "SELECT * FROM t") == []
-    assert rows(b, "SELECT * FROM some_rows ORDER BY 1, 2") == [
-        ("own", 1, b.node_id), ("shared", 1, "x"), ("shared", 2, "after")]
+    assert rows(b, "SELECT * FROM some_rows ORDER BY 1, 2") == [("own", 1, b.node_id), ("shared", 2, "after")]
 
 
 def test_mirrored_columns_arrive_swapped_in_both_directions(following: tuple[Side, Side]) -> None:

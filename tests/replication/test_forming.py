@@ -51,7 +51,7 @@ def test_two_are_begun_within_a_second(pair: Pair) -> None:
         for _ in range(3):
             with connection.transaction():
                 aside.begin_anew(connection)
-                aside.keep(connection, "pg_catalog", "pg_am")
+                aside.keep(connection, [("pg_catalog", "pg_am")])
         assert [one.current for one in aside.sets(connection)] == [True, False, False]
 
 
@@ -62,8 +62,8 @@ def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
         connection.execute(f"CREATE SCHEMA {schema}".encode())
         for name in names:
             connection.execute(f"CREATE TABLE {schema}.{name} AS SELECT '{name}' AS name".encode())
-            aside.keep(connection, schema, name)
-            aside.keep(connection, schema, name, aside.now(connection))
+            aside.keep(connection, [(schema, name)])
+            aside.keep(connection, [(schema, name)], aside.now(connection))
         kept = connection.execute(
             "SELECT format('%%I.%%I', n.nspname, relname), obj_description(c.oid) FROM pg_class c "
             "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s", (aside.ASIDE,)).fetchall()

@@ -182,7 +182,7 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     assert work.own.aside()["sets"] == []
     with own.transaction():
         for name in ("voucher", "guest"):
-            aside.keep(own, "public", name)
+            aside.keep(own, [("public", name)])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
     found = work.own.aside()
     first, former = found["sets"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+from dataclasses import replace
 from typing import Any
 
 import psycopg
@@ -16,7 +17,7 @@ from flask_hsmx_cluster.replication.access import (
 )
 from flask_hsmx_cluster.replication.credentials import Credentials
 from flask_hsmx_cluster.replication.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import Preparation, prepare
+from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check
 
 from .conftest import Pair
@@ -79,7 +80,7 @@ def test_a_lost_password_is_replaced(ready: Ready) -> None:
         assert [change.what for change in done.changes] == [f"password of {AGENT_ROLE}"]
         psycopg.connect(done.credentials.dsn).close()
         assert "password authentication failed" in refused(ready.credentials.dsn)
-    ready.first = Preparation((), False, done.credentials)
+    ready.first = replace(ready.first, credentials=done.credentials)
 
 
 def test_only_a_superuser_can_prepare(pair: Pair) -> None:
@@ -130,11 +131,7 @@ def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
         connection.execute("DROP SCHEMA t CASCADE")
     found = sorted((finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4]) for finding in findings
                    if finding.key != "table_missing")
-    assert found == [
-        ("table_identity", "keyless"), ("table_identity", "nothing"), ("table_identity", "part"),
-        ("table_identity", "part"), ("table_kind", "t.fleeting"), ("table_kind", "t.looked"),
-        ("table_row_security", "t.hidden"), ("table_trigger", "watched's"),
-    ]
+    assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched's")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
-        "The shared table t.absent does not exist here."]
+        "The table t.absent is declared shared and does not exist here."]

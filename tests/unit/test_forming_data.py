@@ -363,4 +363,4 @@ def test_every_finding_has_a_test() -> None:
 
 
 def test_the_form_in_which_a_layout_travels_is_plain() -> None:
-    assert json.loads(json.dumps(asdict(VOUCHER))) == json.loads(json.dumps(VOUCHER.to_dict()))
+    assert json.loads(json.dumps(asdict(VOUCHER))) == {**json.loads(json.dumps(VOUCHER.to_dict())), "labels": []}

@@ -155,8 +155,6 @@ def scoped() -> Column[Any]:
 
 
 @pytest.mark.parametrize(("columns", "declared", "words"), [
-    ([Column("a", Integer)], "shared", ["key", "without primary key"]),
-    ([Column("a", Integer)], "bulk", ["key", "without primary key"]),
     ([numbered(), Column("scope", String)], Shared(rows=ROWS), ["rows", "'scope'", "not in the table's key"]),
     ([numbered(), Column("scope", String), UniqueConstraint("scope", "id")], Shared(rows=ROWS, key=("scope", "id")),
      ["key", "'scope'", "may be empty"]),
@@ -195,7 +193,7 @@ def scoped() -> Column[Any]:
      ["mirrored", "not both stored"]),
     ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "a"),)), ["mirrored", "twice"]),
     ([numbered(), Column("a", Integer)], Shared(mirrored=(("a", "id"),)), ["mirrored"]),
-    ([numbered(), Column("two words", Integer), Column("a", Integer)], Shared(local=("a",)), ["columns", "two words"]),
+    ([numbered(), Column("two\nlines", Integer), Column("a", Integer)], Shared(local=("a",)), ["columns", "printable"]),
 ])
 def test_what_would_stop_the_replication_is_refused(columns: list[Any], declared: object, words: list[str]) -> None:
     message = refused(table_of(*columns, cluster=declared))
@@ -318,6 +316,18 @@ FULL = Scope((
 ))
 
 
+def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
+    metadata = MetaData()
+    Table("Order Details v1.2", metadata, Column("Stay No", Integer, primary_key=True, key="number"),
+          Column('Zimmer-"Nr."', Integer, key="room"))
+    Table("guest_tag", metadata, Column("guest", Integer))
+    found = read(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
+    assert [(one.name, one.columns) for one in found.scope.shared()] == [
+        ("public.Order Details v1.2", ("Stay No",)), ("public.guest_tag", ())]
+    assert [(one.key, one.blocking) for one in found.warnings] == [("no_primary_key", False)]
+    assert Scope.from_json(found.scope.to_json()) == found.scope
+
+
 def test_travels_unchanged() -> None:
     assert Scope.from_json(FULL.to_json()) == FULL
     assert Scope.from_json(FULL.to_json().encode()) == FULL
@@ -327,15 +337,15 @@ def test_travels_unchanged() -> None:
 
 @pytest.mark.parametrize("change", [
     {"schema": "pg_catalog"}, {"schema": "hsmx_cluster"}, {"schema": "information_schema"}, {"schema": ""},
-    {"schema": None}, {"table": 'x"; drop'}, {"table": "x" * 64}, {"table": "ü" * 32}, {"table": "two words"},
-    {"table": "1st"}, {"table": ["x"]}, {"kind": "all"}, {"kind": ["shared"]}, {"kind": None}, {"rows": 7},
+    {"schema": None}, {"table": "x\0"}, {"table": "x" * 64}, {"table": "ü" * 32}, {"table": "two\nlines"},
+    {"local": [7]}, {"table": ["x"]}, {"kind": "all"}, {"kind": ["shared"]}, {"kind": None}, {"rows": 7},
     {"rows": "id = pg_sleep(9)"}, {"rows": "other = 1"}, {"rows": "id = '" + "x" * 500 + "'"}, {"why": "a\nb"},
     {"why": "x" * 501}, {"why": None}, {"columns": ["a", "a"]}, {"columns": ["a"]}, {"columns": "id"},
     {"columns": {"id": 1}}, {"columns": [f"c{number}" for number in range(1601)]}, {"key": [["id"]]},
     {"mirrored": ["id"]}, {"mirrored": [["a"]]}, {"mirrored": [["a", "b", "c"]]}, {"mirrored": [["a", "id"]]},
     {"mirrored": [["a", "b"], ["b", "c"]]}, {"mirrored": [["a", "a"]]}, {"mirrored": [[{}, []]]},
     {"kind": "bulk", "rows": "id = 1"}, {"kind": "local", "rows": "id = 1"}, {"kind": "local", "columns": ["id"]},
-    {"sequences": ["a.b.c"]}, {"sequences": [7]}, {"sequences": ["a'b"]}, {"unknown": 1},
+    {"sequences": ["a."]}, {"sequences": [7]}, {"sequences": ["a\tb"]}, {"unknown": 1},
 ])
 def test_malformed_tables_are_refused(change: dict[str, object]) -> None:
     good = {"schema": "public", "table": "t", "kind": "shared", "key": ["id"]}

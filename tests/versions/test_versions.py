@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -48,10 +49,15 @@ def python(version: str, directory: Path) -> Path:
     """Return a Python of this version: the one that runs here, or conda-forge's, which lacks ``os.memfd_create``."""
     if version == f"{sys.version_info.major}.{sys.version_info.minor}":
         return Path(sys.executable)
+    return from_conda_forge(f"python={version}", directory) / "python"
+
+
+def from_conda_forge(package: str, directory: Path) -> Path:
+    """Install a package, and return the directory of its programs."""
     if shutil.which("micromamba") is None:
-        pytest.skip(f"neither Python {version} nor micromamba is here")
-    run("micromamba", "create", "-y", "-q", "-p", directory, "-c", "conda-forge", f"python={version}")
-    return directory / "bin/python"
+        pytest.skip(f"{package} is installed with micromamba, which is not here")
+    run("micromamba", "create", "-y", "-q", "-p", directory, "-c", "conda-forge", package)
+    return directory / "bin"
 
 
 @pytest.mark.parametrize(("resolution", "version"), [
@@ -73,10 +79,15 @@ def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
     run(environment / "bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not thorough", *SELECTED)
 
 
-@pytest.mark.thorough
-def test_psycopg_in_pure_python() -> None:
-    """The stage ``replication`` has the compiled one."""
-    files = (f"tests/replication/test_{name}.py" for name in (
-        "access", "first_copy", "quarantine", "refused_write", "rejoin", "server_files", "verify", "went_back"
-    ))  # fmt: skip
-    run(sys.executable, "-m", "pytest", "-q", "-m", "not thorough", *files, PSYCOPG_IMPL="python")
+@pytest.mark.parametrize(("version", "psycopg"), [
+    ("18", "python"),
+    *(pytest.param(*each, marks=pytest.mark.thorough)
+      for each in (("15", "python"), ("16", "binary"), ("17", "binary"))),
+])  # fmt: skip
+def test_postgresql(version: str, psycopg: str) -> None:
+    """The stage ``replication`` itself has Debian's PostgreSQL and the compiled psycopg."""
+    with tempfile.TemporaryDirectory(prefix="pg-hsmx-") as directory:
+        Path(directory).chmod(0o755)  # servers run as another user
+        programs = from_conda_forge(f"postgresql={version}", Path(directory, "server"))
+        run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-n", "4", "-m", "not thorough",
+            "tests/replication", HSMX_LAB_POSTGRES=str(programs), PSYCOPG_IMPL=psycopg, HSMX_SCHEMAS="100:108")

@@ -107,7 +107,7 @@ def test_without_postgresql_it_says_what_would_be(make_app: Any, metadata: MetaD
 
 
 def test_a_declaration_that_cannot_work_is_told(make_app: Any, metadata: MetaData) -> None:
-    Table("heap", metadata, Column("a", Integer))
+    Table("heap", metadata, Column("a", Integer), info={"cluster": Shared(rows="a > 0")})
     app = make_app(**options(metadata))
     answer = app.test_client().get(PREFIX + "/coverage")
     assert answer.status_code == 500
@@ -163,6 +163,6 @@ def test_strange_metadata(make_app: Any) -> None:
 
 def test_the_agent_checks_what_it_is_told() -> None:
     good = json.loads(AgentConfig("/state", "/state/agent.sock", "1").to_json())
-    for scope in ("{", '{"tables": [7]}', '{"tables": [{"schema": "public", "table": "x;", "kind": "shared"}]}', 7):
+    for scope in ("{", '{"tables": [7]}', '{"tables": [{"schema": "public", "table": "", "kind": "shared"}]}', 7):
         with pytest.raises(ConfigError):
             AgentConfig.from_json(json.dumps({**good, "scope": scope}))

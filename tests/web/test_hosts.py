@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +19,7 @@ from sqlalchemy import make_url
 from flask_hsmx_cluster import ConfigError
 from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.extension import agent_config, state
+from flask_hsmx_cluster.replication.scope import Scope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
@@ -81,6 +84,44 @@ def test_the_only_database_is_a_bind(make_app: Any) -> None:
         assert agent_config().database_url == URL
         assert state().tables() is db.metadatas["main"]
         assert "voucher" in agent_config().scope
+
+
+@pytest.mark.parametrize(("info", "blocking"), [
+    ({"cluster": "shared"}, [True]), ({}, [False]), ({"cluster": "local"}, []),
+])  # fmt: skip
+def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
+    app, db = with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
+    db.metadatas["radius"].tables["voucher"].info.update(info)
+    with app.app_context():
+        scope = Scope.from_json(agent_config().scope)
+        assert scope.findings == state().coverage().warnings
+    assert not scope.tables and [finding.blocking for finding in scope.findings] == blocking
+
+
+def test_a_bind_of_the_same_database_is_shared(make_app: Any) -> None:
+    app, _ = with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
+    with app.app_context():
+        assert state().declared().scope.shared_names() == [("public", "voucher")]
+
+
+LITE = f"""
+import flask, flask_sqlalchemy_lite, sqlalchemy.orm as orm, flask_hsmx_cluster.models
+class Base(orm.DeclarativeBase): pass
+class Guest(Base):
+    __tablename__ = "guest"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+app = flask.Flask("host")
+app.config.update(SQLALCHEMY_ENGINES=dict(default="{URL}"), HSMX_CLUSTER_FIRMWARE_VERSION="1", SECRET_KEY="x")
+cluster = flask_hsmx_cluster.HSMXCluster(app, flask_sqlalchemy_lite.SQLAlchemy(app), allow_unprotected=True)
+with app.app_context():
+    print(cluster.agent_config().scope)
+"""
+
+
+def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
+    pytest.importorskip("flask_sqlalchemy_lite")  # it needs more than the lowest SQLAlchemy
+    told = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
+    assert Scope.from_json(told).shared_names() == [("public", "guest")]
 
 
 def test_several_binds_and_no_default(make_app: Any) -> None:

@@ -131,7 +131,8 @@ class DataChecks:
             self._trouble = _Trouble(following["error"], following.get("remedy", ""), since)
         elif not under_way:
             self._trouble = None
-        self._watch.look(shown["streams"], now, role == "passive" and peer_active and not under_way)
+        if not (under_way and self._watch.stopped):  # an attempt to get past the change does not end the alarm
+            self._watch.look(shown["streams"], now, role == "passive" and peer_active and not under_way)
         if self._watch.stopped and now - self._asked_why >= WHY_EVERY_S:
             self._asked_why = now
             self._link.ask("check", passive=True)
@@ -218,7 +219,7 @@ class DataChecks:
             return Showing(
                 "apply_stopped", "critical", f"{own} gets no changes from {peer}: no worker of PostgreSQL follows it.",
                 f"See whether PostgreSQL runs on {peer}, then the cables of the links; {peer} keeps the changes.")
-        words = str(self._shown.get("checks", {}).get("failure", ""))
+        words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
         because = [one for one in findings if one["key"].startswith("schema_")]
         because.sort(key=lambda one: not one["blocking"])
         reason = f" {because[0]['text']}" if because else ""
@@ -226,7 +227,8 @@ class DataChecks:
         return Showing(
             "apply_stopped", "critical",
             f"{own} cannot store what comes from {peer}, and falls behind. {peer} keeps it for {own}.{logged}{reason}",
-            because[0]["remedy"] if because else f"Read the log of PostgreSQL on {own}: its newest ERROR tells why.")
+            because[0]["remedy"] if because else
+            remedy or f"Read the log of PostgreSQL on {own}: its newest ERROR tells why.")
 
     def _names(self) -> tuple[str, str]:
         cluster = self._cluster

@@ -87,6 +87,7 @@ class DataSide:
         self._checks = DataChecks(cluster, link, lambda: self._scope)
         self._facts_at = float("-inf")
         self._when_shared: Callable[[], None] = lambda: None
+        self._renewed = 0  # the number of the last check whose findings were acted on
         self._creating = False
         self._parted = ""  # the verb by which the database has been told that this gateway is in no cluster
         self._untold = False  # the heartbeat loop does not know yet that the database is shared
@@ -185,8 +186,15 @@ class DataSide:
             self._link.ask("configure", 60.0, setup=wanted, keep_lease=keep)
             self._in_force = wanted
             self._link.ask("check", passive=self._cluster.role() == "passive")
+        self._renew(self._shown.get("checks", {}))  # a worker that stands does not wait for the next minute
         self._problem = None
         return "in force"
+
+    def _renew(self, checked: Mapping[str, Any]) -> None:
+        """Make publications and guards anew, once, if a check has found that a migration needs it."""
+        if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
+            self._renewed = checked["number"]
+            self._link.ask("configure", 60.0, setup=self._in_force, keep_lease=True)
 
     def _run_replicator(self) -> None:
         if not self._link.alive():
@@ -332,10 +340,8 @@ class DataSide:
         if self._in_force is None:
             return "not set up yet"
         found = self._checks.run(self._cluster.role())
-        if found["renew"]:  # tables were made, or lost their guard
-            with self._lock:
-                if (wanted := self._in_force) is not None:
-                    self._link.ask("configure", 60.0, setup=wanted, keep_lease=True)
+        with self._lock:
+            self._renew(found)
         if found["error"]:
             raise RequestRefused(found["error"])
         words = [*found["done"], f"{len(found['findings'])} findings" if found["findings"] else ""]

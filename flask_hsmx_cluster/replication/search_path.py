@@ -1,0 +1,149 @@
+"""Names without a schema: tables of models that state none, and what the host's functions call.
+
+An apply worker has an empty search path. A function that a constraint, a generated column or an index calls would not
+find its tables and functions there. So it gets the host's path as a setting of its own, until the gateway leaves.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from psycopg import sql
+
+from .database import Connection, one
+from .names import APPLY_ROLE, SCHEMA
+from .rows import identifiers
+from .tables import Name, SharedTable
+
+#: True for a schema ``n`` of the host's.
+OF_HOST: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
+
+_CONFIGURED: Final = """
+SELECT coalesce(
+    (SELECT substr(setting, length('search_path=') + 1) FROM pg_db_role_setting, unnest(setconfig) AS setting
+     WHERE setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = %s)) AND starts_with(setting, 'search_path=')
+         AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+     ORDER BY setrole = 0, setdatabase = 0 LIMIT 1),
+    (SELECT setting FROM pg_file_settings WHERE name = 'search_path' ORDER BY seqno DESC LIMIT 1),
+    (SELECT boot_val FROM pg_settings WHERE name = 'search_path'))
+"""
+_ENTRY: Final = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
+_NAMESAKES: Final = f"""
+SELECT c.relname::text, n.nspname::text, pg_get_userbyid(c.relowner)::text
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {OF_HOST} ORDER BY 1, 2
+"""
+#: What storing a row evaluates: of the tables their constraints, defaults, indexes and the constraints of their
+#: domains; and whatever these depend on. A default counts only where the other gateway sends no value.
+_REACHED: Final = """
+WITH RECURSIVE reached (classid, objid, relid) AS (
+    SELECT 'pg_class'::regclass::oid, oid, oid FROM unnest(%(tables)s::oid[]) AS oid
+    UNION
+    SELECT next.*, r.relid FROM reached r, LATERAL (
+        SELECT refclassid, refobjid FROM pg_depend d WHERE (d.classid, d.objid) = (r.classid, r.objid)
+            AND refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_type'::regclass)
+        UNION ALL
+        SELECT d.classid, d.objid FROM pg_depend d WHERE (refclassid, refobjid) = (r.classid, r.objid)
+            AND deptype IN ('a', 'i')
+            AND d.classid IN ('pg_constraint'::regclass, 'pg_class'::regclass, 'pg_attrdef'::regclass)
+            AND NOT EXISTS (
+                SELECT FROM pg_attribute WHERE d.classid = 'pg_attrdef'::regclass AND attgenerated = ''
+                    AND (attrelid, attnum) = (refobjid, refobjsubid) AND attname <> ALL(%(local)s))
+    ) AS next)
+"""
+_UNPINNED: Final = f"""{_REACHED}
+SELECT DISTINCT ON (p.oid) p.oid::regprocedure::text, r.relid
+FROM reached r JOIN pg_proc p ON (r.classid, r.objid) = ('pg_proc'::regclass, p.oid)
+JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace
+WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {OF_HOST}
+    AND NOT EXISTS (SELECT FROM unnest(p.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
+ORDER BY p.oid, r.relid
+"""
+#: PostgreSQL does not know what a function's text refers to. So each name in it counts.
+_DENIED: Final = rf"""{_REACHED},
+source (oid, name, text) AS MATERIALIZED (
+    SELECT p.oid, lower(proname), CASE WHEN l.lanname IN ('c', 'internal') THEN ''
+        ELSE lower(coalesce(pg_get_function_sqlbody(p.oid), prosrc)) END
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang WHERE {OF_HOST}),
+called (oid, text) AS (
+    SELECT oid, text FROM source WHERE oid IN (SELECT objid FROM reached WHERE classid = 'pg_proc'::regclass)
+    UNION SELECT source.oid, source.text FROM called JOIN source ON hsmx_cluster.mentions(called.text, source.name))
+SELECT 'EXECUTE ON ROUTINE ' || oid::regprocedure FROM called WHERE NOT has_function_privilege(%(role)s, oid, 'EXECUTE')
+UNION
+SELECT 'SELECT ON ' || c.oid::regclass FROM called, pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p', 'v', 'm') AND {OF_HOST} AND hsmx_cluster.mentions(text, c.relname)
+    AND NOT has_table_privilege(%(role)s, c.oid, 'SELECT')
+UNION
+SELECT 'USAGE ON SCHEMA ' || n.oid::regnamespace FROM pg_namespace n
+WHERE {OF_HOST} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
+"""
+_PINNED: Final = b"""
+SELECT oid::regprocedure::text FROM pg_proc, unnest(proconfig) AS setting
+WHERE setting ~ '^search_path=.*, hsmx_cluster$'
+"""
+
+
+def namesakes(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Return for each name the schemas that have such a table, with its owner."""
+    found: dict[str, dict[str, str]] = {}
+    for name, schema, owner in connection.execute(_NAMESAKES.encode(), (list(tables),)):
+        found.setdefault(name, {})[schema] = owner
+    return found
+
+
+def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
+    """Return where tables are. One that is not in ``public`` is looked for along its owner's search path."""
+    found = namesakes(connection, (name for schema, name in tables if schema == "public"))
+    # The app may set its path with each connection, so that the server does not know it.
+    public_is_unused = not any("public" in owners for owners in found.values())
+    places = {each: each for each in tables}
+    paths: dict[str, list[str]] = {}
+    for name, owners in found.items():
+        if "public" in owners:
+            continue
+        paths |= {owner: _configured(connection, owner) for owner in owners.values() if owner not in paths}
+        free = [schema for schema in owners if (schema, name) not in places]
+        on_path = [(paths[owners[schema]].index(schema), schema) for schema in free if schema in paths[owners[schema]]]
+        if on_path or (public_is_unused and len(free) == 1):
+            places["public", name] = (min(on_path)[1] if on_path else free[0], name)
+    return places
+
+
+def of_table(connection: Connection, oid: int) -> list[str]:
+    """Return the path of whoever writes a table: its owner's, its own schema, then all others of the host's."""
+    owner = one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
+    schemas = [name for (name,) in connection.execute(
+        f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
+        "ORDER BY n.oid <> c.relnamespace, 1".encode(), (oid,))]
+    path = [name for name in _configured(connection, owner) if name in schemas]
+    return list(dict.fromkeys([*path, *schemas] if schemas[0] in path else [schemas[0], *path, *schemas]))
+
+
+def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+    """Yield the statements that let an apply worker run the functions of these tables."""
+    given = {
+        "tables": [table.oid for table in tables], "local": [name for table in tables for name in table.local],
+        "role": APPLY_ROLE,
+    }  # fmt: skip
+    for function, table in connection.execute(_UNPINNED.encode(), given).fetchall():
+        # The cluster's schema at the end marks the setting as the cluster's.
+        path = identifiers([*of_table(connection, table), "pg_temp", SCHEMA])
+        yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
+    if one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
+        for (right,) in connection.execute(_DENIED.encode(), given).fetchall():
+            yield sql.SQL("GRANT {} TO {}").format(sql.SQL(right), sql.Identifier(APPLY_ROLE))
+
+
+def unpin(connection: Connection) -> None:
+    """Take the search path from the functions that got it from the cluster."""
+    for (function,) in connection.execute(_PINNED).fetchall():
+        connection.execute(sql.SQL("ALTER ROUTINE {} RESET search_path").format(sql.SQL(function)))
+
+
+def _configured(connection: Connection, role: str) -> list[str]:
+    """Return the search path with which a role's sessions begin."""
+    entries = _ENTRY.findall(one(connection, _CONFIGURED, role))
+    names = (quoted.replace('""', '"') or plain.lower() for quoted, plain in entries)
+    return [role if name == "$user" else name for name in names]

@@ -1,0 +1,80 @@
+"""Two guarded databases whose tables belong to a plain user, and which reach each other with the cluster's roles."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psycopg.conninfo import make_conninfo
+
+from flask_hsmx_cluster.replication import access, catalogue, channel, forming, guard, lives
+from flask_hsmx_cluster.replication.database import Connection, connect
+from flask_hsmx_cluster.replication.following import Progress
+from flask_hsmx_cluster.replication.gateways import Gateways
+from flask_hsmx_cluster.replication.names import PEER_ROLE
+from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.scope import Scope
+
+from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
+from .gateways import Gateway, TwoGateways, wait_for
+
+
+class Hosted(TwoGateways):
+    """Gateway ``a`` is active. A gateway that was active stays writable, as in a split-brain.
+
+    :param tables: SQL as the app's user; ``before``: as the superuser.
+    """
+
+    def __init__(self, pair: Pair, tables: str, scope: Scope, before: str = "") -> None:
+        for server in (pair.a, pair.b):
+            for user, statements in (("postgres", before), (OWNER, tables)):
+                with server.connect(user=user) as connection:
+                    connection.execute(statements.encode())
+        super().__init__(pair, "", scope)
+        for gateway in (self.a, self.b):
+            guard.arm(gateway.connection, self.scope)
+        self.promote(self.a, self.b)
+
+    @staticmethod
+    def conninfo(gateway: Gateway) -> str:
+        gateway.execute(f"GRANT {BY_PASSWORD} TO {PEER_ROLE}; ALTER ROLE {PEER_ROLE} PASSWORD '{PASSWORD}'")
+        access.grant_shared(gateway.connection)
+        return make_conninfo(gateway.server.dsn, user=PEER_ROLE, password=PASSWORD)
+
+    def between(self, own: Gateway, peer: Connection, active: Gateway) -> Gateways:
+        dsn = self.conninfo(active)
+        return Gateways(own.connection, peer, lambda: connect(own.server.dsn),
+                        lambda **parameters: connect(dsn, **parameters), dsn, own.id, active.id)
+
+    def promote(self, new: Gateway, old: Gateway) -> Fork:
+        fork = super().promote(new, old)
+        lives.number(new.connection, new.id)
+        return fork
+
+    def first_copy(self, own: Gateway, active: Gateway) -> None:
+        channel.forget_subscriptions(own.connection)
+        wait_for(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+        with connect(self.conninfo(active)) as peer:
+            forming.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
+
+    def renew(self, declared: Scope) -> None:
+        """Do what both agents do when their checks have found a migration."""
+        for gateway in (self.a, self.b):
+            self.scope = catalogue.present(gateway.connection, declared)
+            channel.publish(gateway.connection, self.scope)
+            guard.arm(gateway.connection, self.scope)
+            access.grant_shared(gateway.connection)
+
+    def migrate(self, statements: str) -> None:
+        for gateway in (self.b, self.a):
+            self.app(gateway, statements)
+
+    def arrives(self, query: str, rows: list[tuple[Any, ...]]) -> None:
+        """Wait until gateway ``b`` gives this answer."""
+        wait_for(lambda: self.b.execute(query) == rows,
+                 why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}")
+
+    @staticmethod
+    def app(gateway: Gateway, statements: str) -> list[tuple[Any, ...]]:
+        with gateway.server.connect(user=OWNER) as connection:
+            cursor = connection.execute(statements.encode())
+            return cursor.fetchall() if cursor.description else []

@@ -1,0 +1,112 @@
+"""Generated schemas go through a pair's life: form, write, part, write on both, join again in each way, compare.
+
+``HSMX_SCHEMAS=100:600`` tries these seeds.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from contextlib import closing, suppress
+
+import pytest
+
+from flask_hsmx_cluster.errors import DataConflict
+from flask_hsmx_cluster.replication import channel, reapply
+from flask_hsmx_cluster.replication.table_checks import check_tables
+
+from .conftest import Pair
+from .gateways import Gateway, wait_for
+from .hosted import Hosted
+from .schemas import EXTENSIONS, SETTINGS, Schema, Table
+
+SEEDS = range(*map(int, os.environ.get("HSMX_SCHEMAS", "0:24").split(":")))
+
+
+def shared(gateway: Gateway, table: Table) -> Counter:
+    columns = table.shared if gateway.name == "a" else table.swapped
+    return Counter(gateway.execute(
+        f"SELECT tag, tableoid::regclass::text, ROW({columns})::text FROM {table.name} "
+        f"WHERE {table.scope.rows or 'true'}"))
+
+
+def own_rows(gateway: Gateway, schema: Schema) -> list:
+    return [gateway.execute(f"SELECT it::text FROM {table.name} AS it WHERE NOT kind ORDER BY 1")
+            for table in schema.tables if table.scope.rows]
+
+
+def write(gateway: Gateway, schema: Schema) -> None:
+    with gateway.server.connect(user="hsmx") as app:
+        for table in schema.tables * 5:
+            app.execute(schema.write(table, sorted(tag for tag, *_ in shared(gateway, table))).encode())
+
+
+def require_same(both: Hosted, schema: Schema) -> None:
+    wait_for(lambda: all(shared(both.a, table) == shared(both.b, table) for table in schema.tables),
+             why=lambda: f"{schema.sql}\n{both.a.server.log()[-1500:]}\n{both.b.server.log()[-1500:]}")
+
+
+def part_and_join(both: Hosted, schema: Schema, old: Gateway, new: Gateway, way: str) -> None:
+    both.settle(old, new)
+    before = [shared(old, table) for table in schema.tables]
+    fork = both.promote(new, old)
+    if way != "resume":
+        write(old, schema)
+    write(new, schema)
+    if way == "compare":
+        channel.drop_all_slots(old.connection)
+    with_local = [table for table in schema.tables if table.scope.local]
+    for table in with_local if way != "resume" else ():
+        old.execute(f"UPDATE {table.name} SET mine = tag")
+    changed = {tag for table, was in zip(schema.tables, before, strict=True) for tag, *_ in shared(old, table) - was}
+    changed -= {tag for table in schema.tables
+                for tag, *_ in shared(old, table) & shared(new, table)}
+    own = own_rows(old, schema)
+    mine = [dict(old.execute(f"SELECT tag, mine FROM {table.name}")) for table in with_local]
+    assert way in both.rejoin(old, new, fork).ways.values()
+    require_same(both, schema)
+    assert own_rows(old, schema) == own
+    for table, was in zip(with_local, mine, strict=True) if way != "resume" else ():
+        assert all(was.get(tag, now) == now for tag, now in old.execute(f"SELECT tag, mine FROM {table.name}"))
+    assert changed <= {int(row.new_row["tag"]) for row in old.quarantine() if row.new_row}
+
+
+def make_again(both: Hosted, active: Gateway) -> int:
+    """Make what both have in quarantine; return how much of it fitted."""
+    made = 0
+    for source in (both.a, both.b):
+        for row in (row for row in source.quarantine()[:15] if row.operation != "truncate"):
+            with suppress(DataConflict):
+                wanted = reapply.request(source.connection, row.id)
+                reapply.make(active.connection, wanted, both.scope, active_id=active.id, overwrite=True)
+                made += 1
+    return made
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
+    schema = Schema(seed)
+    for server in (pair.a, pair.b):
+        with server.connect() as connection:
+            for setting in schema.random.sample(SETTINGS, 2):
+                connection.execute(f"ALTER DATABASE hsmx SET {setting}")
+            if server is pair.b:  # so that no oid is the same on both
+                connection.execute("CREATE TEMP TABLE shift (id int)")
+    with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as both:
+        a, b = both.a, both.b
+        assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
+        assert channel.adjustments(a.connection, both.scope) == []
+        channel.forget_subscriptions(b.connection)
+        both.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
+        both.first_copy(b, a)
+        write(a, schema)
+        require_same(both, schema)
+        for old, new, way in ((a, b, "replace"), (b, a, "compare"), (a, b, "resume")):
+            part_and_join(both, schema, old, new, way)
+        assert make_again(both, b)
+        require_same(both, schema)
+        assert both.verify(b, a, chunk=3).equal
+        table = schema.random.choice(schema.tables)
+        if rows := sorted(shared(a, table)):
+            a.execute(f"DELETE FROM {table.name} WHERE tag = {rows[0][0]}")
+            assert not both.verify(b, a, chunk=3).equal

@@ -1,0 +1,317 @@
+"""What firmwares have in their databases and do with them, beside what the generated schemas cover."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+
+import pytest
+import sqlalchemy as sa
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from flask import Flask
+from psycopg import errors
+
+from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.replication import catalogue, channel, checks, schema, synchrony
+from flask_hsmx_cluster.replication.failure import is_conflict, remedy_for
+from flask_hsmx_cluster.replication.layout import Layout
+from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.sequences import Sequences
+from flask_hsmx_cluster.replication.table_checks import check_scope, check_tables
+
+from .conftest import Pair
+from .gateways import wait_for
+from .hosted import Hosted
+
+Host = Callable[..., Hosted]
+T = "CREATE TABLE t (id serial PRIMARY KEY, v text);"
+NO_FORK = Fork(2, "0/0", "0/0")
+
+
+def shared(*names: str, **declared: object) -> Scope:
+    return Scope(tuple(TableScope("public", name, "shared", **declared) for name in names))
+
+
+@pytest.fixture
+def host(pair: Pair) -> Iterator[Host]:
+    with ExitStack() as stack:
+        yield lambda tables=T, scope=None, before="": stack.enter_context(
+            closing(Hosted(pair, tables, scope or shared("t"), before)))
+
+
+# -- migrations ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("rows", ["", "kind <> 'wan'"])
+def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
+    scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine",), key=("kind",), rows=rows)
+    both = host("CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
+                "CREATE TABLE rest PARTITION OF t DEFAULT", scope)
+    both.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int;
+                    DO $$ BEGIN EXECUTE 'ALTER TABLE ' || chr(116) || ' RENAME c TO e'; END $$""")
+    both.app(both.a, "INSERT INTO t (kind, a, d, e, mine) VALUES ('lan', 1e10, 2, 3, 4)")
+    both.arrives("SELECT a, d, e, mine FROM t", [(10**10, 2, 3, None)])
+    both.app(both.b, "UPDATE t SET mine = 5")
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        both.app(both.b, "UPDATE rest SET d = 5")
+    both.renew(scope)  # the firmware is still the former one
+    both.app(both.a, "UPDATE t SET d = 6, e = 7")
+    both.arrives("SELECT d, e, mine FROM t", [(6, 7, 5)])
+
+
+def test_the_guard_outlasts_the_owners_commands_for_all_triggers(host: Host) -> None:
+    both = host("CREATE TABLE t (id int PRIMARY KEY, own int, peer int)", shared("t", mirrored=(("own", "peer"),)))
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        both.app(both.b, "ALTER TABLE t DISABLE TRIGGER ALL; INSERT INTO t VALUES (1)")
+    with pytest.raises(errors.InsufficientPrivilege):
+        both.app(both.b, "DROP TRIGGER hsmx_cluster_guard ON t")
+    both.migrate("ALTER TABLE t ENABLE TRIGGER USER")
+    both.app(both.a, "INSERT INTO t VALUES (1, 2, 3)")
+    both.arrives("TABLE t", [(1, 3, 2)])
+    assert both.a.execute("TABLE t") == [(1, 2, 3)]
+
+
+@pytest.mark.parametrize("key", ["", "NOT NULL UNIQUE"])
+def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str) -> None:
+    both = host(f"CREATE TABLE t (id int {key}, v text) PARTITION BY LIST (id)")
+    both.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1);"
+                 "CREATE TABLE p2 (LIKE t); ALTER TABLE t ATTACH PARTITION p2 FOR VALUES IN (2)")
+    both.app(both.a, "INSERT INTO t VALUES (1), (2); UPDATE t SET v = 'x'")
+    both.arrives("TABLE t ORDER BY 1", [(1, "x"), (2, "x")])
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        both.app(both.b, "DELETE FROM p2")
+
+
+def test_a_shared_table_is_guarded_against_writes_through_its_local_parent(host: Host) -> None:
+    both = host("CREATE TABLE parent (id int); CREATE TABLE t () INHERITS (parent); INSERT INTO t VALUES (1)")
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        both.app(both.b, "DELETE FROM parent")
+
+
+def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: Host) -> None:
+    both = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
+    both.app(both.b, "ALTER TABLE t ADD v int DEFAULT 7")
+    both.app(both.a, "DELETE FROM t WHERE id = 1")
+    both.settle(both.a, both.b)
+    assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
+    both.app(both.a, "ALTER TABLE t ADD v int DEFAULT 7")
+    assert checks.fetch_anew(both.b.connection, both.a.connection)
+    both.rejoin(both.b, both.a, NO_FORK)
+    assert both.b.execute("TABLE t") == [(2, 7)]
+
+
+def test_what_is_kept_aside_keeps_no_type_from_being_dropped(host: Host) -> None:
+    both = host("CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood PRIMARY KEY); INSERT INTO t VALUES ('ok')")
+    both.first_copy(both.b, both.a)
+    both.migrate("ALTER TABLE t ALTER v TYPE text; DROP TYPE mood")
+    assert both.app(both.b, 'TABLE hsmx_cluster_aside."public.t"') == [("ok",)]
+
+
+def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
+    both = host()
+    both.first_copy(both.b, both.a)
+    app = Flask(__name__)
+    app.secret_key = "x"
+    HSMXCluster(app, allow_unprotected=True, firmware_version="1")
+    engine = sa.create_engine("postgresql+psycopg://", creator=both.b.server.connect, poolclass=sa.NullPool)
+    with engine.connect() as connection:
+        found = compare_metadata(MigrationContext.configure(connection, opts={"include_schemas": True}), sa.MetaData())
+    assert [(what, table.name) for what, table in found] == [("remove_table", "t")]
+
+
+# -- keys, names and rights ------------------------------------------------------------------------------------------
+
+
+def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> None:
+    both = host("CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
+                shared("t", rows="kind <> 'wan'", key=("kind", "id")))
+    both.migrate("ALTER TABLE t ALTER kind TYPE varchar(9)")
+    both.app(both.a, "INSERT INTO t VALUES (1, 'lan'), (2, 'wan'), (3, 'lan'); DELETE FROM t WHERE id = 3;"
+                     "UPDATE t SET id = id + 10")
+    both.arrives("TABLE t", [(11, "lan")])
+
+
+def test_rows_are_renumbered_under_a_deferrable_key(host: Host) -> None:
+    both = host("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, v text)")
+    both.app(both.a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c'); UPDATE t SET id = id + 1")
+    both.arrives("TABLE t ORDER BY 1", [(2, "a"), (3, "b"), (4, "c")])
+
+
+@pytest.mark.parametrize("path", ["ALTER ROLE hsmx SET search_path = 'My App'", ""])
+def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
+    both = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
+    both.app(both.a, 'INSERT INTO "My App".t DEFAULT VALUES')
+    both.arrives('SELECT id FROM "My App".t', [(1,)])
+    assert list(catalogue.declared_layouts(both.a.connection, shared("t"))) == ["public.t"]
+
+
+def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) -> None:
+    both = host("""
+        ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
+        CREATE TABLE own (v text); INSERT INTO own VALUES ('old'), ('new');
+        CREATE FUNCTION known(text) RETURNS boolean LANGUAGE sql AS 'SELECT $1 IN (TABLE own)';
+        CREATE TABLE t (id int PRIMARY KEY, v text CHECK (known(v))); INSERT INTO t VALUES (-1, 'old');
+        DELETE FROM own WHERE v = 'old'; ALTER TABLE t ADD CHECK (id > 0) NOT VALID""",
+        before="REVOKE ALL ON DATABASE hsmx FROM PUBLIC; REVOKE ALL ON SCHEMA public FROM PUBLIC")
+    both.first_copy(both.b, both.a)
+    both.app(both.a, "INSERT INTO t VALUES (1, 'new')")
+    both.arrives("TABLE t ORDER BY 1", [(-1, "old"), (1, "new")])
+    schema.remove(both.b.connection)
+    assert both.b.execute("SELECT proconfig FROM pg_proc WHERE proname = 'known'") == [(None,)]
+    with pytest.raises(errors.CheckViolation):
+        both.app(both.b, "INSERT INTO t VALUES (2, 'old')")
+
+
+# -- the host's settings ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("setting", [
+    "DATABASE hsmx SET synchronous_commit = off", "ROLE hsmx SET synchronous_commit = local",
+])  # fmt: skip
+def test_a_commit_waits_for_the_other_gateway_whatever_is_set(host: Host, setting: str) -> None:
+    both = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
+    channel.forget_subscriptions(both.b.connection)
+    synchrony.set_name(both.a.connection, SUBSCRIPTION)
+    wait_for(lambda: both.app(both.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
+    both.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
+    both.app(both.a, "INSERT INTO own VALUES (1)")
+    writer = threading.Thread(target=both.app, args=(both.a, "INSERT INTO t DEFAULT VALUES"))
+    writer.start()
+    wait_for(lambda: both.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
+    synchrony.set_name(both.a.connection, "")
+    writer.join()
+
+
+def test_a_new_table_is_copied_whatever_limits_the_host_has_set(host: Host) -> None:
+    both = host(T + "CREATE TABLE new (id int PRIMARY KEY); ALTER TABLE new ENABLE ROW LEVEL SECURITY")
+    both.app(both.a, "INSERT INTO new SELECT generate_series(1, 100000)")
+    both.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
+    both.renew(shared("t", "new"))
+    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    both.arrives("SELECT count(*) FROM new", [(100000,)])
+
+
+def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
+    """It is while it reads a large transaction of a local table."""
+    both = host()
+    both.settle(both.a, both.b)
+    (before,) = channel.streams(both.b.connection)
+    both.a.server.freeze()
+    both.b.execute("SELECT pg_sleep(4.5)")
+    both.a.server.thaw()
+    assert channel.streams(both.b.connection)[0].worker_pid == before.worker_pid
+
+
+# -- what stops a worker ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("more", "how"), [
+    ("CREATE TABLE own (id int REFERENCES t)", "CASCADE"), ("", "RESTART IDENTITY"),
+])  # fmt: skip
+def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, how: str) -> None:
+    both = host(T + more)
+    both.app(both.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
+    both.app(both.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
+    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)
+    both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
+    both.app(both.a, "INSERT INTO t (v) VALUES ('newer')")
+    both.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
+
+
+@pytest.mark.parametrize(("cause", "advice", "remedy"), [
+    ("ALTER TABLE t DETACH PARTITION rest", "partition", "ALTER TABLE t ATTACH PARTITION rest DEFAULT"),
+    ("ALTER TABLE t ADD CONSTRAINT c CHECK (id > 1) NOT VALID", "same constraints", "ALTER TABLE t DROP CONSTRAINT c"),
+    ("SET session_replication_role = replica; INSERT INTO t VALUES (1)", "in the way", "DELETE FROM t"),
+])  # fmt: skip
+def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, remedy: str) -> None:
+    both = host("CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);"
+                "CREATE TABLE rest PARTITION OF t DEFAULT")
+    both.b.execute(cause)
+    both.app(both.a, "INSERT INTO t VALUES (1, 'a')")
+    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 1)
+    failure = checks.last_failure(both.b.connection)
+    assert "public.t" in failure and advice in remedy_for(failure)
+    assert is_conflict(failure) == (advice == "in the way")
+    if not is_conflict(failure):
+        assert both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
+    both.b.execute(remedy)
+    both.arrives("TABLE t", [(1, "a")])
+
+
+def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
+    both = host(T + "CREATE TABLE bill (id int PRIMARY KEY)")
+    both.app(both.a, "INSERT INTO bill VALUES (1)")
+    both.app(both.b, "ALTER TABLE bill ADD CHECK (id > 1)")
+    both.renew(shared("t", "bill"))
+    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    wait_for(lambda: "bill_id_check" in checks.last_failure(both.b.connection))
+    found = checks.look(both.b.connection, checks.Gateway(both.scope, both.scope, "b", "a", both.a.id), None)
+    assert "table_copying" in {finding.key for finding in found.findings}
+
+
+# -- sequences -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("sequence", "column", "drawn"), [
+    ("", "text UNIQUE DEFAULT 'B-' || nextval('s')", 5000),
+    ("", "text UNIQUE DEFAULT draw()", 5000),
+    ("", "int UNIQUE DEFAULT 2026000000 + nextval('s')", 5000),
+    ("", "int DEFAULT nextval('s')", 5000),
+    ("", "numeric(3) UNIQUE DEFAULT nextval('s')", 900),
+    ("MAXVALUE 500", "int UNIQUE DEFAULT nextval('s')", 490),
+    ("INCREMENT -5 MINVALUE -500", "smallint UNIQUE DEFAULT nextval('s')", 90),
+    ("START 900 MAXVALUE 999 CYCLE", "int UNIQUE DEFAULT nextval('s')", 700),
+])  # fmt: skip
+def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, column: str, drawn: int) -> None:
+    both = host(f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
+                f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}")
+    Sequences(both.a.connection, both.scope).tell(both.a.connection)
+    both.app(both.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
+    both.arrives("SELECT count(*) FROM t", [(drawn,)])
+    both.promote(both.b, both.a)
+    both.app(both.b, "INSERT INTO t SELECT FROM generate_series(1, 10)")
+    assert both.b.execute("SELECT count(DISTINCT v) FROM t") == [(drawn + 10,)]
+
+
+# -- checks before forming -------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("tables", "declared", "key", "remedy"), [
+    ("CREATE TABLE t (scan oid); INSERT INTO t VALUES (lo_from_bytea(0, 'x'))", {}, "table_large_objects", ""),
+    ("CREATE TABLE t (id int, mine int)", {"columns": ("id",)}, "table_identity", "ALTER TABLE t ADD PRIMARY KEY (id)"),
+    ("CREATE TYPE k AS ENUM ('a'); CREATE TABLE t (kind k PRIMARY KEY)", {"rows": "kind = 'a'", "key": ("kind",)},
+     "table_rows", "ALTER TABLE t ALTER kind TYPE text"),
+    ("CREATE UNLOGGED TABLE t (id int)", {}, "table_kind", "ALTER TABLE t SET LOGGED"),
+    ("CREATE SCHEMA a CREATE TABLE t (id int); CREATE SCHEMA b CREATE TABLE t (id int)", {}, "table_missing",
+     "ALTER ROLE hsmx SET search_path = b"),
+])  # fmt: skip
+def test_what_cannot_be_replicated_is_refused_and_the_remedy_helps(
+    pair: Pair, tables: str, declared: dict, key: str, remedy: str
+) -> None:
+    scope = shared("t", **declared)
+    with pair.a.connect(user="hsmx") as app, pair.a.connect() as connection:
+        app.execute(tables)
+        (finding,) = check_tables(connection, scope.shared_names(), scope)
+        assert (finding.key, finding.blocking) == (key, True)
+        app.execute(remedy or finding.remedy.partition(": ")[2])
+        assert not list(check_tables(connection, scope.shared_names(), scope))
+
+
+def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
+    with pair.a.connect() as connection:
+        connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
+        (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
+    assert "names public.radacct:" in some.text and not some.blocking and none.blocking
+
+
+def test_enums_and_long_constraints_are_compared(host: Host) -> None:
+    both = host(f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))")
+    both.app(both.a, "ALTER TYPE mood ADD VALUE 'sold'")
+    (finding,) = checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")
+    assert finding.blocking and "'sold'" in finding.text
+    (layout,) = catalogue.declared_layouts(both.a.connection, both.scope).values()
+    assert Layout.from_dict(layout.to_dict()) == layout
