@@ -98,7 +98,8 @@ def _layout(table: SharedTable) -> Layout:
         f"{table.schema}.{table.name}",
         tuple(Column(one_line(name), column.declared, name in table.columns, column.required, column.filled,
                      column.generated) for name, column in table.every.items()),
-        table.key, tuple(sorted({one_line(each) for each in (*unique, *table.checks)})),
+        () if table.by_whole_row else table.key,
+        tuple(sorted({one_line(each) for each in (*unique, *table.checks)})),
         tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
     )  # fmt: skip
 

@@ -10,7 +10,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import ObjectInUse
 
-from . import catalogue, identity, search_path
+from . import catalogue, event_triggers, identity, search_path
 from .access import give_to_apply_role
 from .database import Connection, failures, one, table
 from .names import (
@@ -77,6 +77,7 @@ def publish(connection: Connection, scope: Scope) -> None:
         _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
         _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
         _create(connection, PUBLICATION_BULK, [*map(_published, bulk)], _ALL)
+        event_triggers.declare(connection, scope)
         let_owners_read(connection)
 
 

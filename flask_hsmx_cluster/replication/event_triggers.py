@@ -1,33 +1,67 @@
 """Event triggers that keep guard and publications right through the host's migrations, in the same transaction.
 
-PostgreSQL refuses to alter or drop a column that a publication or a trigger names. So both let go of their columns
-before an ALTER TABLE, and take them again after it. The functions run in the replica role, which fires none of them.
+PostgreSQL refuses to alter a column that a publication, a trigger or a replica identity names. So these let go of their
+columns before an ALTER TABLE, and take them again after it. The functions run in the replica role, which fires none.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from .database import Connection
+from .database import Connection, table
+from .scope import Scope
 
 _HEAD: Final = """RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET session_replication_role = replica"""
 _PUBLISHED: Final = """pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
     AND p.pubname IN ('hsmx_cluster', 'hsmx_cluster_rows', 'hsmx_cluster_bulk')"""
+_HELPER: Final = "RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp"
+_GUARDED: Final = "SELECT tgrelid FROM pg_trigger WHERE tgname ~ '^hsmx_cluster_guard' AND tgtype & 1 = 0"
+#: What stands before a table's name in an ALTER TABLE.
+_ALTER: Final = r"""\malter\s+table(\s|/\*.*\*/|--[^\n]*\n|if\s+exists|only)*(("[^"]+"|[^\s."]+)\s*\.\s*)*"?"""
 
-# The table holds rows only within a statement. It is no step of the schema, so that a former version can come back.
+# The tables are no step of the schema, so that a former version can come back.
 _FUNCTIONS: Final = rf"""
+-- It has rows only within a statement: how a table was before.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (
-    publication name NOT NULL, relation regclass NOT NULL, local_columns int2[], row_filter text);
+    publication name NOT NULL, relation regclass NOT NULL, local_columns int2[], row_filter text, key int2[]);
+-- Columns that are declared local. A migration may make them later.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.local_column (relation oid NOT NULL, name name NOT NULL);
+-- Tables whose replica identity the cluster has set.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.identified (relation oid PRIMARY KEY);
 
-CREATE OR REPLACE FUNCTION hsmx_cluster.mentions(source text, wanted text) RETURNS boolean IMMUTABLE
-RETURN strpos(lower(source COLLATE "C"), replace(lower(wanted COLLATE "C"), '"', '""')) > 0
-    AND source COLLATE "C" ~* ('(^|\W)' || regexp_replace(replace(wanted, '"', '""'), '[ -/:-@[-`{{-~]', '\\\&', 'g')
+CREATE OR REPLACE FUNCTION hsmx_cluster.mentions(source text, wanted text, after text DEFAULT '(^|\W)') RETURNS boolean
+IMMUTABLE RETURN strpos(lower(source COLLATE "C"), replace(lower(wanted COLLATE "C"), '"', '""')) > 0
+    AND source COLLATE "C" ~* (after || regexp_replace(replace(wanted, '"', '""'), '[ -/:-@[-`{{-~]', '\\\&', 'g')
                                || '(\W|$)');
 
+CREATE OR REPLACE FUNCTION hsmx_cluster.tree(root regclass) RETURNS SETOF regclass
+BEGIN ATOMIC SELECT root UNION SELECT relid FROM pg_partition_tree(root); END;
+
+-- The columns by which an apply worker finds a row; NULL: by all.
+CREATE OR REPLACE FUNCTION hsmx_cluster.key_of(root regclass) RETURNS int2[]
+RETURN (SELECT indkey::int2[] FROM pg_index WHERE indrelid = root AND indimmediate AND (indisreplident OR indisprimary)
+        ORDER BY indisreplident DESC LIMIT 1);
+
+-- Gives a table and its partitions a replica identity: an index of the table; NULL: DEFAULT or FULL.
+CREATE OR REPLACE FUNCTION hsmx_cluster.identify(root regclass, key regclass, otherwise text) {_HELPER} AS $$
+DECLARE
+    each record;
+BEGIN
+    FOR each IN
+        SELECT part, 'USING INDEX ' || quote_ident(k.relname) AS by_index
+        FROM hsmx_cluster.tree(root) AS part JOIN pg_class c ON c.oid = part
+        LEFT JOIN pg_index i ON i.indrelid = part AND i.indexrelid IN (SELECT hsmx_cluster.tree(key))
+        LEFT JOIN pg_class k ON k.oid = i.indexrelid
+        WHERE NOT coalesce(i.indisreplident, c.relreplident::text = lower(left(otherwise, 1)))
+    LOOP
+        EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY %s', each.part, coalesce(each.by_index, otherwise));
+    END LOOP;
+END
+$$;
+
 -- Puts the guard of a table on a relation of its partition tree. It fires for an UPDATE of these columns; NULL: of any.
-CREATE OR REPLACE FUNCTION hsmx_cluster.put_guard(root regclass, relation regclass, columns text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION hsmx_cluster.put_guard(root regclass, relation regclass, columns text) {_HELPER} AS $$
 DECLARE
     guard pg_trigger;
 BEGIN
@@ -43,99 +77,144 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION hsmx_cluster.let_go(root regclass) {_HELPER} AS $$
+DECLARE
+    was hsmx_cluster.altering;
+BEGIN
+    INSERT INTO hsmx_cluster.altering
+    SELECT p.pubname, root, CASE WHEN r.prattrs IS NOT NULL THEN ARRAY(
+        SELECT attnum FROM pg_attribute WHERE attrelid = root AND attnum <> ALL (r.prattrs::int2[])) END,
+        pg_get_expr(r.prqual, root), hsmx_cluster.key_of(root)
+    FROM {_PUBLISHED} WHERE r.prrelid = root RETURNING * INTO was;
+    IF num_nonnulls(was.local_columns, was.row_filter) > 0 THEN
+        EXECUTE format('LOCK %s IN SHARE ROW EXCLUSIVE MODE', root);
+        EXECUTE format('ALTER PUBLICATION %I DROP TABLE ONLY %s', was.publication, root);
+        PERFORM hsmx_cluster.put_guard(root, part, NULL) FROM hsmx_cluster.tree(root) AS part;
+    END IF;
+    PERFORM hsmx_cluster.identify(root, NULL, 'DEFAULT') FROM hsmx_cluster.identified WHERE relation = root;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION hsmx_cluster.take_again(was hsmx_cluster.altering) {_HELPER} AS $$
+DECLARE
+    root regclass := was.relation;
+    restricted boolean := num_nonnulls(was.local_columns, was.row_filter) > 0;
+    columns text;
+    chosen pg_index;
+BEGIN
+    IF restricted THEN  -- A new or renamed column is replicated from its first value on.
+        SELECT string_agg(quote_ident(attname), ', ') INTO columns FROM pg_attribute
+        WHERE attrelid = root AND attnum <> ALL (was.local_columns) AND NOT attisdropped AND attgenerated = ''
+            AND (attrelid, attname) NOT IN (TABLE hsmx_cluster.local_column);
+        EXECUTE format('ALTER PUBLICATION %I ADD TABLE ONLY %s %s %s', was.publication, root,
+            '(' || columns || ')', 'WHERE (' || was.row_filter || ')');
+        PERFORM hsmx_cluster.put_guard(root, part, columns) FROM hsmx_cluster.tree(root) AS part;
+        IF has_any_column_privilege(to_regrole('hsmx_cluster_peer'), root, 'SELECT') THEN
+            EXECUTE format('GRANT SELECT %s ON %s TO hsmx_cluster_peer', '(' || columns || ')', root);
+        END IF;
+    END IF;
+    -- The migration may write next. The agent's checks look for a better key later.
+    IF (SELECT relreplident <> 'f' FROM pg_class WHERE oid = root) THEN
+        SELECT * INTO chosen FROM pg_index WHERE indrelid = root AND indisunique AND indimmediate AND indpred IS NULL
+            AND (indisreplident OR indisprimary OR indisvalid AND indkey::int2[] = was.key)
+            AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = root AND (NOT attnotnull OR attgenerated <> '')
+                            AND attnum = ANY ((indkey::int2[])[:indnkeyatts - 1]))
+        ORDER BY indisreplident DESC, (restricted AND indkey::int2[] = was.key) DESC, indisprimary DESC;
+        PERFORM hsmx_cluster.identify(root, CASE WHEN NOT chosen.indisprimary THEN chosen.indexrelid END,
+            CASE WHEN chosen.indisprimary THEN 'DEFAULT' ELSE 'FULL' END);
+        DELETE FROM hsmx_cluster.identified WHERE relation = root;
+        INSERT INTO hsmx_cluster.identified
+        SELECT root WHERE (chosen.indisprimary OR chosen.indisreplident) IS NOT TRUE;
+    END IF;
+    -- While the gateways differ in what identifies a row, it may not be found. So the table is copied again.
+    DELETE FROM hsmx_cluster.followed WHERE here = root AND (was.key = hsmx_cluster.key_of(root)) IS NOT TRUE;
+END
+$$;
+
+-- A new partition is published with its table, but inherits neither guard nor rights nor replica identity.
+CREATE OR REPLACE FUNCTION hsmx_cluster.adopt(root regclass, part regclass) {_HELPER} AS $$
+DECLARE
+    definition text;
+BEGIN
+    EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON %s TO hsmx_cluster_apply', part);
+    FOR definition IN
+        SELECT replace(pg_get_triggerdef(oid), format(' ON %s FOR ', root), format(' ON %s FOR ', part)) FROM pg_trigger
+        WHERE tgrelid = root AND tgname ~ '^hsmx_cluster_guard' AND tgtype & 1 = 0
+    LOOP
+        definition := replace(definition, 'hsmx_cluster_guard_whole BEFORE', 'hsmx_cluster_guard_whole AFTER');
+        EXECUTE regexp_replace(definition, '^CREATE', 'CREATE OR REPLACE');
+    END LOOP;
+    PERFORM hsmx_cluster.identify(
+        root, (SELECT indexrelid FROM pg_index WHERE indrelid = root AND indisreplident), 'FULL')
+    FROM pg_class WHERE oid = root AND relreplident IN ('f', 'i');
+    IF pg_relation_size(part) > 0 AND hsmx_cluster.writable() THEN  -- Rows that it brings along are in no stream yet.
+        FOR definition IN SELECT tgname FROM pg_trigger WHERE tgrelid = part AND tgname = 'hsmx_cluster_mirror' LOOP
+            EXECUTE format('ALTER TABLE %s DISABLE TRIGGER %I', part, definition);  -- after_ddl() enables it again
+        END LOOP;
+        EXECUTE format('WITH gone AS (DELETE FROM ONLY %1$s RETURNING *) '
+            'INSERT INTO %1$s (%2$s) OVERRIDING SYSTEM VALUE SELECT %2$s FROM gone', part, (
+                SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
+                WHERE attrelid = part AND attnum > 0 AND NOT attisdropped AND attgenerated = ''));
+    END IF;
+END
+$$;
+
 CREATE OR REPLACE FUNCTION hsmx_cluster.before_ddl() {_HEAD} AS $$
 DECLARE
     statement text;
-    shared record;
 BEGIN
     -- PostgreSQL does not tell yet which table is meant. The context has the text of a dynamic statement.
     GET DIAGNOSTICS statement = PG_CONTEXT;
-    IF current_query() ~* '\mdetach\M.*\mconcurrently\M' THEN
-        RETURN;  -- it commits halfway
-    END IF;
     statement := concat(statement, ' ', current_query());
-    FOR shared IN
-        WITH RECURSIVE lineage (oid, ancestor) AS (
-            SELECT r.prrelid, r.prrelid FROM {_PUBLISHED} WHERE r.prattrs IS NOT NULL OR r.prqual IS NOT NULL
-            UNION SELECT oid, inhparent FROM lineage JOIN pg_inherits ON inhrelid = ancestor)
-        SELECT DISTINCT lineage.oid::regclass AS relation FROM lineage JOIN pg_class c ON c.oid = ancestor
-        WHERE hsmx_cluster.mentions(statement, c.relname) AND pg_has_role(session_user, c.relowner, 'MEMBER')
-        ORDER BY 1
-    LOOP
-        EXECUTE format('LOCK %s IN SHARE ROW EXCLUSIVE MODE', shared.relation);
-        INSERT INTO hsmx_cluster.altering
-        SELECT p.pubname, r.prrelid, CASE WHEN r.prattrs IS NOT NULL THEN ARRAY(
-            SELECT attnum FROM pg_attribute WHERE attrelid = r.prrelid AND attnum <> ALL (r.prattrs::int2[])) END,
-            pg_get_expr(r.prqual, r.prrelid)
-        FROM {_PUBLISHED} WHERE r.prrelid = shared.relation RETURNING * INTO shared;
-        CONTINUE WHEN NOT FOUND;
-        EXECUTE format('ALTER PUBLICATION %I DROP TABLE ONLY %s', shared.publication, shared.relation);
-        PERFORM hsmx_cluster.put_guard(shared.relation, part, NULL)
-        FROM (SELECT shared.relation UNION SELECT relid FROM pg_partition_tree(shared.relation)) AS tree (part);
-    END LOOP;
+    -- DETACH CONCURRENTLY commits halfway.
+    IF statement ~* '\m(add|drop|type|rename)\M' AND statement !~* '\mdetach\s+partition\M.*\mconcurrently\M' THEN
+        PERFORM hsmx_cluster.let_go(oid) FROM (
+            WITH RECURSIVE lineage (oid, ancestor) AS (
+                SELECT r.prrelid, r.prrelid FROM {_PUBLISHED}
+                UNION SELECT oid, inhparent FROM lineage JOIN pg_inherits ON inhrelid = ancestor)
+            SELECT DISTINCT lineage.oid FROM lineage JOIN pg_class c ON c.oid = ancestor
+            WHERE hsmx_cluster.mentions(statement, c.relname, '{_ALTER}')
+                AND pg_has_role(session_user, c.relowner, 'MEMBER')
+            ORDER BY 1) AS meant;
+    END IF;
 END
 $$;
 
 CREATE OR REPLACE FUNCTION hsmx_cluster.after_ddl() {_HEAD} AS $$
 DECLARE
     each record;
-    columns text;
-    touched oid[] := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands()
-                           WHERE classid = 'pg_class'::regclass AND schema_name <> 'pg_temp');
+    roots oid[] := ARRAY(SELECT r.prrelid FROM {_PUBLISHED} WHERE r.prrelid IN (
+        SELECT pg_partition_root(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass));
+    new_parts regclass[];
 BEGIN
-    -- A new or renamed column is replicated from its first value on.
-    FOR each IN SELECT * FROM hsmx_cluster.altering LOOP
-        DELETE FROM hsmx_cluster.altering WHERE relation = each.relation;
-        SELECT string_agg(quote_ident(attname), ', ') INTO columns FROM pg_attribute
-        WHERE attrelid = each.relation AND attnum <> ALL (each.local_columns) AND NOT attisdropped
-            AND attgenerated = '';
-        EXECUTE format('ALTER PUBLICATION %I ADD TABLE ONLY %s %s %s', each.publication, each.relation,
-            '(' || columns || ')', 'WHERE (' || each.row_filter || ')');
-        PERFORM hsmx_cluster.put_guard(each.relation, part, columns)
-        FROM (SELECT each.relation UNION SELECT relid FROM pg_partition_tree(each.relation)) AS tree (part);
-        IF has_any_column_privilege(to_regrole('hsmx_cluster_peer'), each.relation, 'SELECT') THEN
-            EXECUTE format('GRANT SELECT %s ON %s TO hsmx_cluster_peer', '(' || columns || ')', each.relation);
-        END IF;
-    END LOOP;
-    IF touched = '{{}}' THEN
-        RETURN;
+    roots := roots || ARRAY(
+        SELECT relation::oid FROM hsmx_cluster.altering WHERE pg_partition_root(relation) = relation);
+    new_parts := ARRAY(
+        SELECT DISTINCT part FROM unnest(roots) AS root, hsmx_cluster.tree(root) AS part
+        WHERE root IN ({_GUARDED}) AND part NOT IN ({_GUARDED}));
+    IF TG_TAG = 'ALTER TABLE' THEN
+        PERFORM hsmx_cluster.take_again(was) FROM hsmx_cluster.altering AS was;
+        DELETE FROM hsmx_cluster.altering;
     END IF;
-
-    -- DISABLE TRIGGER ALL and ENABLE TRIGGER ALL are meant for the host's own triggers.
-    FOR each IN
-        SELECT tgrelid::regclass AS relation, tgname, tgname = 'hsmx_cluster_mirror' AS mirrors FROM pg_trigger
-        WHERE tgname ~ '^hsmx_cluster_(guard|mirror$)'
-            AND tgenabled::text <> CASE tgname WHEN 'hsmx_cluster_mirror' THEN 'R' ELSE 'O' END
-    LOOP
-        EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', each.relation,
-            CASE WHEN each.mirrors THEN 'REPLICA' END, each.tgname);
-    END LOOP;
-
-    -- A new partition is published with its table, but inherits neither guard nor rights nor replica identity.
-    FOR each IN
-        SELECT r.prrelid::regclass AS root, part.relid AS relation, r.prattrs::int2[] AS published, c.relreplident
-        FROM {_PUBLISHED} JOIN pg_class c ON c.oid = r.prrelid, pg_partition_tree(r.prrelid) AS part
-        WHERE r.prrelid IN (SELECT pg_partition_root(oid) FROM unnest(touched) AS oid) AND part.level > 0
-            AND NOT has_table_privilege(to_regrole('hsmx_cluster_apply'), part.relid, 'TRUNCATE')
-    LOOP
-        EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON %s TO hsmx_cluster_apply', each.relation);
-        SELECT string_agg(quote_ident(attname), ', ') INTO columns FROM pg_attribute
-        WHERE attrelid = each.root AND attnum = ANY (each.published);
-        PERFORM hsmx_cluster.put_guard(each.root, each.relation, columns);
-        IF each.relreplident IN ('f', 'i') THEN
-            EXECUTE format('ALTER TABLE ONLY %s REPLICA IDENTITY %s', each.relation, coalesce((
-                SELECT 'USING INDEX ' || quote_ident(c.relname)
-                FROM pg_index whole, pg_partition_tree(whole.indexrelid) AS part
-                JOIN pg_index i ON i.indexrelid = part.relid JOIN pg_class c ON c.oid = part.relid
-                WHERE whole.indrelid = each.root AND whole.indisreplident AND i.indrelid = each.relation), 'FULL'));
-        END IF;
-    END LOOP;
-
-    -- While two gateways differ in the columns of a table without a key, its rows may not be found. It is copied again.
-    IF TG_TAG = 'ALTER TABLE' AND current_query() ~* '\m(add|drop|type)\M' THEN
-        DELETE FROM hsmx_cluster.followed USING pg_class c WHERE c.oid = here AND here = ANY (touched)
-            AND c.relreplident = 'f'
-            AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = here AND indisprimary AND indimmediate);
+    PERFORM hsmx_cluster.adopt(pg_partition_root(part), part) FROM unnest(new_parts) AS part;
+    IF TG_TAG = 'ALTER TABLE' THEN
+        -- DISABLE TRIGGER ALL and ENABLE TRIGGER ALL are meant for the host's own triggers.
+        FOR each IN
+            SELECT tgrelid::regclass AS relation, tgname, tgname = 'hsmx_cluster_mirror' AS mirrors FROM pg_trigger
+            WHERE tgname ~ '^hsmx_cluster_(guard|mirror$)'
+                AND tgenabled::text <> CASE tgname WHEN 'hsmx_cluster_mirror' THEN 'R' ELSE 'O' END
+        LOOP
+            EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', each.relation,
+                CASE WHEN each.mirrors THEN 'REPLICA' END, each.tgname);
+        END LOOP;
+        -- A partition that was detached is this gateway's own.
+        FOR each IN
+            SELECT tgrelid::regclass AS relation, tgname FROM pg_trigger
+            WHERE roots <> '{{}}' AND tgname ~ '^hsmx_cluster_guard' AND tgtype & 1 = 0
+                AND coalesce(pg_partition_root(tgrelid), tgrelid) NOT IN (SELECT r.prrelid FROM {_PUBLISHED})
+        LOOP
+            EXECUTE format('DROP TRIGGER %I ON %s', each.tgname, each.relation);
+        END LOOP;
     END IF;
 END
 $$;
@@ -156,6 +235,14 @@ _TRIGGERS: Final = {
     "after_ddl": "ddl_command_end WHEN TAG IN ('ALTER TABLE', 'CREATE TABLE')",
     "on_drop": "sql_drop WHEN TAG IN ('DROP TRIGGER')",
 }
+
+
+def declare(connection: Connection, scope: Scope) -> None:
+    """Tell the event triggers which columns are declared local."""
+    connection.execute("DELETE FROM hsmx_cluster.local_column")
+    for each in (each for each in scope.shared() if each.local):
+        connection.execute("INSERT INTO hsmx_cluster.local_column SELECT %s::regclass, unnest(%s::name[])",
+                           (table(each.schema, each.table).as_string(connection), list(each.local)))
 
 
 def install(connection: Connection) -> None:

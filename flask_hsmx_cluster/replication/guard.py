@@ -177,7 +177,7 @@ def _wanted(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
     for each in tables:
         for relation in each.relations:
             yield from _triggers(each, relation, each.rows or ("true" if each.oid in heirs else ""))
-        if each.partitions and not each.rows:
+        if each.partitioned and not each.rows:
             yield from _truncated_whole(each)
 
 
@@ -194,7 +194,7 @@ def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_T
     if relation is shared:
         yield _Trigger(*place, TRIGGER, "guard_row", _ROW | change, columns, rows)
     yield _Trigger(*place, f"{TRIGGER}_truncate", "guard", _BEFORE | _TRUNCATE)
-    if shared.rows and not relation.partitioned:
+    if shared.rows:
         yield _Trigger(*place, f"{TRIGGER}_truncate_rows", "delete_rows", _BEFORE | _TRUNCATE)
 
 

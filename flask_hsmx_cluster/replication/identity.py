@@ -10,12 +10,16 @@ from typing import Final
 
 from psycopg import sql
 
-from .database import Connection
+from .database import Connection, one
 from .scope import digest
 from .tables import Relation, SharedTable
 
 #: From this version on PostgreSQL refuses generated columns in a replica identity.
 _GENERATED_REFUSED: Final = 180000
+_NOTE: Final = "INSERT INTO hsmx_cluster.identified VALUES ({}) ON CONFLICT DO NOTHING"
+_RESET: Final = b"""
+SELECT hsmx_cluster.identify(relation, NULL, 'DEFAULT') FROM hsmx_cluster.identified JOIN pg_class ON oid = relation
+"""
 #: An apply worker compares whole rows by the default operator class of each column's type.
 _EQUALITY: Final = """
 CREATE FUNCTION hsmx_cluster.same_text({type}, {type}) RETURNS boolean IMMUTABLE STRICT RETURN $1::text = $2::text;
@@ -37,8 +41,16 @@ def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[s
         for relation in table.relations:
             if identity := _full(relation) if whole else _by_key(relation, table):
                 yield sql.SQL("ALTER TABLE ONLY {} REPLICA IDENTITY {}").format(relation.identifier, identity)
+                if relation is table:
+                    yield sql.SQL(_NOTE).format(table.oid)
     for name in sorted(incomparable):
         yield sql.SQL(_EQUALITY).format(type=sql.SQL(name), name=sql.Identifier(f"text_ops_{digest(name)}"))
+
+
+def reset(connection: Connection) -> None:
+    """Give the tables whose replica identity the cluster has set the default one."""
+    if one(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
+        connection.execute(_RESET)
 
 
 def left_out(connection: Connection, table: SharedTable) -> list[str]:

@@ -176,7 +176,7 @@ class _Pair:
                 "schema_column_required",
                 f"The column {name} of {self._p} may not be empty and has no default; {self._a} does not send it.",
                 "Give it a default in the database (server_default), or let it be empty.")
-        elif here.filled and not here.generated and not self._passive.key:
+        elif here.filled and not here.generated and not self._active.key:
             yield Finding(
                 "schema_column_more",
                 f"The column {name} has a default and exists on {self._p} only. The table has no key, so {self._p} "

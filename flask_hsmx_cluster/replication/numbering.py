@@ -52,8 +52,7 @@ class Numbering:
         """
         before = self.start - self.step
         if self.cycles:
-            target = self._around(told[-1] if told else before if used is None else used)
-            return None if target == own else target
+            return self._around(own, told[-1] if told else before if used is None else used)
         known = [each for each in (*told, used, own if leap else None) if each is not None]
         last = (max if self.step > 0 else min)(known, default=before)
         sure = self.visible and not leap
@@ -69,9 +68,12 @@ class Numbering:
         target = max(self.least, min(self.most, last + margin * self.step))
         return None if target == own else target
 
-    def _around(self, last: int) -> int:
+    def _around(self, own: int | None, last: int) -> int | None:
         """Return the target of a sequence that begins anew at its end."""
         first = self.least if self.step > 0 else self.most
         size = (self.end - first) // self.step + 1
-        place = (last - first) // self.step + min(MARGIN, size // _ONE_IN_HIDDEN)
-        return first + place % size * self.step
+        margin = min(MARGIN, size // _ONE_IN_HIDDEN)
+        farthest = margin if self.all_shared else size // 2  # this gateway may draw for rows of its own
+        if own is not None and margin <= (own - last) // self.step % size <= farthest:
+            return None
+        return first + ((last - first) // self.step + margin) % size * self.step

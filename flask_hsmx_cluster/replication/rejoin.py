@@ -269,12 +269,12 @@ class _Rejoin:
                 "Bring both gateways to the same version of the software.",
             )
         way: Way = "resume"
-        needed = bool(compare or dirty or unsure)
-        if needed or branch.subscription in self._stalled or self._backlog(branch) > self._most_applied:
+        needed, stalled = bool(compare or dirty or unsure), branch.subscription in self._stalled
+        if needed or stalled or self._backlog(branch) > self._most_applied:
             way = "compare" if compare else "replace"
             self._stop(branch)
             try:
-                with self._snapshot(branch, self._patience_s if needed else 0) as position:
+                with self._snapshot(branch, self._patience_s if needed or stalled else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
@@ -285,7 +285,7 @@ class _Rejoin:
                 # Nothing forces the bulk way: the subscription catches up by itself, transaction by transaction.
                 way = "resume"
             except psycopg.DatabaseError:
-                if needed or branch.subscription not in self._stalled:
+                if needed or not stalled:
                     raise
                 way = "resume"  # the worker goes on trying, and its alarm tells the cause
         if way == "resume":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psycopg import sql
 
-from . import event_triggers, search_path
+from . import event_triggers, identity, search_path
 from .database import Connection, DatabaseFailure, failures, one
 from .names import PUBLICATIONS, SCHEMA
 from .rows import identifiers
@@ -263,7 +263,7 @@ END
 $$;
 
 -- For partitioned tables: a TRUNCATE of one partition would not reach the other gateway. That of the whole table notes
--- its partitions, and each of them strikes itself off. A detached one keeps its trigger for a while, and is free.
+-- its partitions, and each of them strikes itself off.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard_whole() RETURNS trigger
 LANGUAGE plpgsql SECURITY INVOKER SET search_path = pg_catalog AS $$
 DECLARE
@@ -448,7 +448,8 @@ def installed(connection: Connection) -> bool:
 
 
 def remove(connection: Connection) -> None:
-    """Drop our schema with all that is in it, guards included. The host's functions are as they were again."""
+    """Drop our schema with all that is in it, guards included. Tables and functions are as they were again."""
     with failures("The cluster's tables cannot be removed"):
+        identity.reset(connection)
         search_path.unpin(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

@@ -207,7 +207,11 @@ class Scope:
 
     def digests(self) -> dict[str, str]:
         """Return what stands for the declaration of each shared table, by its name. Reasons count for nothing."""
-        return {table.name: digest(_plain(replace(table, why="", local=()))) for table in self.shared()}
+        return {table.name: digest(_plain(replace(table, why=""))) for table in self.basic().shared()}
+
+    def basic(self) -> Scope:
+        """Return what version 0.1 can read of it."""
+        return Scope(tuple(replace(table, local=()) for table in self.tables))
 
     def to_json(self) -> str:
         """Return the form in which the scope travels to the agent and the replicator."""

@@ -79,6 +79,10 @@ UNION
 SELECT 'USAGE ON SCHEMA ' || n.oid::regnamespace FROM pg_namespace n
 WHERE {OF_HOST} AND NOT has_schema_privilege(%(role)s, n.oid, 'USAGE')
 """
+_INDEXES: Final = b"""
+SELECT c.oid::regclass::text FROM pg_depend JOIN pg_class c ON (classid, objid) = ('pg_class'::regclass, c.oid)
+WHERE (refclassid, refobjid) = ('pg_proc'::regclass, %s::regprocedure) AND c.relkind = 'i'
+"""
 _PINNED: Final = b"""
 SELECT oid::regprocedure::text FROM pg_proc, unnest(proconfig) AS setting
 WHERE setting ~ '^search_path=.*, hsmx_cluster$'
@@ -131,6 +135,7 @@ def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[s
         # The cluster's schema at the end marks the setting as the cluster's.
         path = identifiers([*of_table(connection, table), "pg_temp", SCHEMA])
         yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
+        yield from _reload_indexes(connection, function)
     if one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
         for (right,) in connection.execute(_DENIED.encode(), given).fetchall():
             yield sql.SQL("GRANT {} TO {}").format(sql.SQL(right), sql.Identifier(APPLY_ROLE))
@@ -140,6 +145,17 @@ def unpin(connection: Connection) -> None:
     """Take the search path from the functions that got it from the cluster."""
     for (function,) in connection.execute(_PINNED).fetchall():
         connection.execute(sql.SQL("ALTER ROUTINE {} RESET search_path").format(sql.SQL(function)))
+        for statement in _reload_indexes(connection, function):
+            connection.execute(statement)
+
+
+def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]:
+    """Return statements that change nothing but make open sessions read a function's indexes again.
+
+    A function with a setting is not inlined. A session that has cached the other form would no longer use the index.
+    """
+    return [sql.SQL("ALTER INDEX {} RESET (autovacuum_enabled)").format(sql.SQL(name))
+            for (name,) in connection.execute(_INDEXES, (function,))]
 
 
 def _configured(connection: Connection, role: str) -> list[str]:

@@ -29,7 +29,8 @@ from .tables import Name, SharedTable
 _ALL: Final = rb"""
 SELECT s.seqrelid, n.nspname::text, c.relname::text, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcycle,
     tn.nspname::text, t.relname::text, a.attname::text,
-    CASE WHEN e.oid IS NULL OR e.adbin::text !~ '\{(?!FUNCEXPR|CONST|COERCETODOMAIN|RELABELTYPE)' AND NOT EXISTS (
+    CASE WHEN a.attidentity <> '' OR e.adbin::text !~ '\{(?!FUNCEXPR|CONST|COERCETODOMAIN|RELABELTYPE)'
+    AND NOT EXISTS (
         SELECT FROM regexp_matches(e.adbin::text, 'funcid (\d+)', 'g') AS called
         WHERE called[1]::oid <> 'nextval'::regproc AND called[1]::oid NOT IN (SELECT castfunc FROM pg_cast))
     THEN CASE coalesce(nullif(y.typbasetype, 0), y.oid)
@@ -70,15 +71,16 @@ SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_positio
 """
 _MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
 _TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
-#: Sequences that a trigger or a default's function of a table may draw from.
-_MENTIONED: Final = b"""
-SELECT DISTINCT relid, seqrelid FROM (
-    SELECT tgrelid, tgfoid FROM pg_trigger WHERE NOT tgisinternal AND tgname !~ '^hsmx_cluster'
+#: The text of what a table's triggers and defaults call: each may draw from the sequences that it names.
+_CALLED: Final = rb"""
+SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), ' ', arguments)) FROM (
+    SELECT tgrelid, tgfoid, replace(encode(tgargs, 'escape'), '\000', ' ') FROM pg_trigger
+    WHERE NOT tgisinternal AND tgname !~ '^hsmx_cluster'
     UNION
-    SELECT adrelid, refobjid FROM pg_attrdef d JOIN pg_depend ON (classid, objid) = ('pg_attrdef'::regclass, d.oid)
-    WHERE refclassid = 'pg_proc'::regclass) AS called (relid, function)
-JOIN pg_proc p ON p.oid = function, pg_sequence JOIN pg_class c ON c.oid = seqrelid
-WHERE hsmx_cluster.mentions(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), c.relname)
+    SELECT adrelid, refobjid, pg_get_expr(adbin, 0) FROM pg_attrdef d
+    JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) AND attgenerated = ''
+    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_proc'::regclass)
+) AS called (relid, function, arguments) JOIN pg_proc p ON p.oid = function GROUP BY 2
 """
 
 
@@ -170,7 +172,8 @@ class Sequences:
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
         """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
         hidden = [one for one in self._all if not one.numbering.visible]
-        mentioned = set(connection.execute(_MENTIONED)) if hidden else set()
+        mentioned = {(oid, one.oid) for oids, text in connection.execute(_CALLED) if "nextval" in text
+                     for one in hidden if one.name[1].lower() in text for oid in oids}
         present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
         trigger = sql.Identifier(SEQUENCE_TRIGGER)
         for table in tables:

@@ -66,7 +66,7 @@ def setup_from(arguments: dict[str, Any]) -> Setup:
         dsn=arguments["dsn"],
         node_id=arguments["node_id"],
         peer=None if peer is None else _peer_from(peer),
-        scope=Scope.from_json(arguments["scope"]),
+        scope=Scope.from_json(arguments.get("declared", arguments["scope"])),
         name=arguments["name"],
         synchronous=arguments["synchronous"],
         listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not tell it

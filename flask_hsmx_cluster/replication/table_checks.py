@@ -25,6 +25,14 @@ SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
 JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
 WHERE t.tgrelid = ANY(%s::oid[]) AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal AND n.nspname <> %s
 """
+#: Unlike a table's CHECK, these cannot be suspended while old rows are stored.
+_NOT_VALID: Final = b"""
+SELECT CASE contypid WHEN 0 THEN 'TABLE ' || conrelid::regclass ELSE 'DOMAIN ' || contypid::regtype END,
+    quote_ident(conname)
+FROM pg_constraint WHERE NOT convalidated AND (contype = 'n' AND conrelid = ANY(%(oids)s::oid[]) OR contypid IN (
+    SELECT unnest(ARRAY[t.oid, nullif(t.typelem, 0), nullif(t.typbasetype, 0)])
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY(%(oids)s::oid[])))
+"""
 _STORED: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.OF_HOST}
@@ -47,6 +55,10 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
         for table in found:
             yield from _table(connection, table)
+        for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
+            yield Finding(
+                "table_constraint", f"The constraint {name} of {owner} is NOT VALID: old rows may fail to be copied.",
+                f"Correct the rows that break it, then: ALTER {owner} VALIDATE CONSTRAINT {name}")
         for name, trigger in connection.execute(_TRIGGERS, (list(relations.values()), SCHEMA)).fetchall():
             yield Finding("table_trigger", f"On the passive gateway {name}'s trigger {trigger} would run too.",
                           f"ALTER TABLE {name} ENABLE TRIGGER {trigger} makes it run where rows are written only.")
@@ -72,7 +84,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
 
 
 def _missing(connection: Connection, schema: str, name: str) -> Finding:
-    text = f"The table {schema}.{name} is declared shared and does not exist here."
+    text = f"The shared table {schema}.{name} does not exist here."
     remedy = "Run the firmware's migration on this gateway (for example: flask db upgrade)."
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
         text += f" One of that name is in the schema {' and '.join(others[:NAMED_MOST])}."

@@ -138,7 +138,7 @@ def test_partitions_are_truncated_with_their_whole_table_only(sides: tuple[Side,
 
 
 def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Side]) -> None:
-    """So jobs remove what is old; its triggers stay with it until the guard is put on the tables again."""
+    """So jobs remove what is old."""
     side, _ = sides
     side.promote(1)
     with client(side) as connection:

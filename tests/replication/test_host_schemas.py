@@ -48,14 +48,14 @@ def host(pair: Pair) -> Iterator[Host]:
 
 @pytest.mark.parametrize("rows", ["", "kind <> 'wan'"])
 def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
-    scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine",), key=("kind",), rows=rows)
+    scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine", "later"), key=("kind",), rows=rows)
     both = host("CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
                 "CREATE TABLE rest PARTITION OF t DEFAULT", scope)
-    both.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int;
+    both.migrate("""ALTER TABLE t ALTER a TYPE bigint, DROP b, ADD d int, ADD later int;
                     DO $$ BEGIN EXECUTE 'ALTER TABLE ' || chr(116) || ' RENAME c TO e'; END $$""")
     both.app(both.a, "INSERT INTO t (kind, a, d, e, mine) VALUES ('lan', 1e10, 2, 3, 4)")
     both.arrives("SELECT a, d, e, mine FROM t", [(10**10, 2, 3, None)])
-    both.app(both.b, "UPDATE t SET mine = 5")
+    both.app(both.b, "UPDATE t SET mine = 5, later = 5")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         both.app(both.b, "UPDATE rest SET d = 5")
     both.renew(scope)  # the firmware is still the former one
@@ -78,12 +78,52 @@ def test_the_guard_outlasts_the_owners_commands_for_all_triggers(host: Host) -> 
 @pytest.mark.parametrize("key", ["", "NOT NULL UNIQUE"])
 def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str) -> None:
     both = host(f"CREATE TABLE t (id int {key}, v text) PARTITION BY LIST (id)")
-    both.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1);"
-                 "CREATE TABLE p2 (LIKE t); ALTER TABLE t ATTACH PARTITION p2 FOR VALUES IN (2)")
-    both.app(both.a, "INSERT INTO t VALUES (1), (2); UPDATE t SET v = 'x'")
+    attach = "ALTER TABLE t ATTACH PARTITION p2 FOR VALUES IN (2)"
+    both.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE p2 (LIKE t)")
+    both.app(both.a, "INSERT INTO p2 VALUES (2)")
+    both.migrate(attach)
+    both.app(both.a, "INSERT INTO t VALUES (1); UPDATE t SET v = 'x'")
     both.arrives("TABLE t ORDER BY 1", [(1, "x"), (2, "x")])
+    with pytest.raises(errors.FeatureNotSupported):
+        both.app(both.a, "TRUNCATE p1")
+    both.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         both.app(both.b, "DELETE FROM p2")
+    assert not checks.unguarded(both.b.connection, both.scope)
+    assert not channel.adjustments(both.b.connection, both.scope)
+
+
+def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
+    both = host("CREATE TABLE t (code text NOT NULL UNIQUE, v int) PARTITION BY LIST (code);"
+                "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a', 0)")
+    steps = ("ALTER v TYPE bigint", "ALTER code DROP NOT NULL", "DROP CONSTRAINT t_code_key, ADD PRIMARY KEY (code)",
+             "DROP CONSTRAINT t_pkey")
+    for number, step in enumerate(steps, 1):
+        both.app(both.b, f"ALTER TABLE t {step}")
+        both.app(both.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
+        both.arrives("SELECT v FROM t", [(number,)])
+        assert not channel.adjustments(both.a.connection, both.scope)
+    schema.remove(both.a.connection)
+    assert both.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
+
+
+def test_a_migration_of_another_table_holds_up_no_shared_write(host: Host) -> None:
+    both = host(T + "CREATE TABLE own ()", shared("t", columns=("id",)))
+    with both.a.server.connect(user="hsmx", autocommit=False) as migration:
+        migration.execute("ALTER TABLE own ADD t int")
+        assert both.a.execute("INSERT INTO t DEFAULT VALUES RETURNING id") == [(1,)]
+
+
+def test_an_open_session_keeps_its_expression_index_when_the_table_becomes_shared(host: Host) -> None:
+    both = host(T + "CREATE FUNCTION norm(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';"
+                "CREATE TABLE mail (m text); CREATE UNIQUE INDEX ON mail (norm(m))")
+    upsert = "INSERT INTO mail VALUES ('A') ON CONFLICT (norm(m)) DO NOTHING"
+    with both.a.server.connect(user="hsmx") as pooled:
+        assert pooled.execute(upsert).rowcount == 1
+        both.renew(shared("t", "mail"))
+        assert pooled.execute(upsert).rowcount == 0
+        schema.remove(both.a.connection)
+        assert pooled.execute(upsert).rowcount == 0
 
 
 def test_a_shared_table_is_guarded_against_writes_through_its_local_parent(host: Host) -> None:
@@ -92,16 +132,16 @@ def test_a_shared_table_is_guarded_against_writes_through_its_local_parent(host:
         both.app(both.b, "DELETE FROM parent")
 
 
-def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: Host) -> None:
+@pytest.mark.parametrize("column", ["int DEFAULT 7", "uuid PRIMARY KEY DEFAULT gen_random_uuid()"])
+def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: Host, column: str) -> None:
     both = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
-    both.app(both.b, "ALTER TABLE t ADD v int DEFAULT 7")
+    both.app(both.b, f"ALTER TABLE t ADD v {column}")
     both.app(both.a, "DELETE FROM t WHERE id = 1")
-    both.settle(both.a, both.b)
     assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
-    both.app(both.a, "ALTER TABLE t ADD v int DEFAULT 7")
+    both.app(both.a, f"ALTER TABLE t ADD v {column}")
     assert checks.fetch_anew(both.b.connection, both.a.connection)
     both.rejoin(both.b, both.a, NO_FORK)
-    assert both.b.execute("TABLE t") == [(2, 7)]
+    assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
 
 
 def test_what_is_kept_aside_keeps_no_type_from_being_dropped(host: Host) -> None:
@@ -277,6 +317,18 @@ def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, c
     assert both.b.execute("SELECT count(DISTINCT v) FROM t") == [(drawn + 10,)]
 
 
+@pytest.mark.parametrize("owner", ["t.id", "NONE"])
+def test_a_sequence_that_a_trigger_draws_from(host: Host, owner: str) -> None:
+    both = host(f"""CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE bill_no OWNED BY {owner};
+        CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN NEW.id := 2026000000 + nextval(TG_ARGV[0]); RETURN NEW; END';
+        CREATE TRIGGER number BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION number('bill_no')""")
+    both.app(both.a, "INSERT INTO t SELECT FROM generate_series(1, 2000)")
+    both.arrives("SELECT count(*) FROM t", [(2000,)])
+    both.promote(both.b, both.a)
+    assert both.app(both.b, "INSERT INTO t DEFAULT VALUES RETURNING id") == [(2026003001,)]
+
+
 # -- checks before forming -------------------------------------------------------------------------------------------
 
 
@@ -285,6 +337,8 @@ def test_no_number_is_drawn_twice_and_none_runs_out(host: Host, sequence: str, c
     ("CREATE TABLE t (id int, mine int)", {"columns": ("id",)}, "table_identity", "ALTER TABLE t ADD PRIMARY KEY (id)"),
     ("CREATE TYPE k AS ENUM ('a'); CREATE TABLE t (kind k PRIMARY KEY)", {"rows": "kind = 'a'", "key": ("kind",)},
      "table_rows", "ALTER TABLE t ALTER kind TYPE text"),
+    ("CREATE DOMAIN d AS int; CREATE TABLE t (id d); ALTER DOMAIN d ADD CHECK (VALUE > 0) NOT VALID", {},
+     "table_constraint", ""),
     ("CREATE UNLOGGED TABLE t (id int)", {}, "table_kind", "ALTER TABLE t SET LOGGED"),
     ("CREATE SCHEMA a CREATE TABLE t (id int); CREATE SCHEMA b CREATE TABLE t (id int)", {}, "table_missing",
      "ALTER ROLE hsmx SET search_path = b"),

@@ -31,3 +31,4 @@ def test_a_small_sequence_is_restarted_with_the_other_gateways_unless_own_rows_u
 def test_a_cycling_sequence_goes_on_from_the_newest_position() -> None:
     numbering = Numbering(1, 1, 1, 100, cycles=True)
     assert [numbering.target(90, 100, told) for told in ([95, 3], [99], [98])] == [5, 1, 100]
+    assert Numbering(1, 1, 1, 100, cycles=True, all_shared=False).target(9, None, [3]) is None

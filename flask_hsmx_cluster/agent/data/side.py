@@ -229,7 +229,8 @@ class DataSide:
             "node_id": self._cluster.node_id,
             "name": self._cluster.config.node_name,
             "peer": peer,
-            "scope": self._scope.to_json(),
+            "declared": self._scope.to_json(),
+            "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after going back
             "synchronous": self._cluster.config.synchronous,
             "listen": listen,
         }
