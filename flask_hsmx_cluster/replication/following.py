@@ -137,6 +137,8 @@ class Following:
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(gateways, scope, where, stalled=other.stalled,
                              progress=lambda step: setattr(progress, "step", step.text))
+        if any(done.ways[name] == "resume" for name in other.stalled):
+            return  # it has not helped
         progress.rejoined = {
             "ways": done.ways, "reasons": done.reasons, "kept": done.kept, "replaced": done.replaced,
             "seconds": round(done.seconds, 3),

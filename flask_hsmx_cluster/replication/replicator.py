@@ -436,7 +436,8 @@ class Replicator:
         if one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused("This gateway has become the active one.")
         self._applied = {}  # of a log that may not be the one that is followed from now on
-        stalled, self._stalled = self._stalls.take(_boot_time_s()) if self._stalled else frozenset[str](), False
+        due, self._stalled = self._stalled and not self.following.state()["error"], False  # that one is mended first
+        stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
         other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
         return self.following.begin(other)
 
