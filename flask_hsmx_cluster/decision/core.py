@@ -352,6 +352,7 @@ class Core:
         if beat.kind is Kind.BEAT:
             self._keep_step()
         before, self.peer = self.peer, beat
+        self.lan.take_macs()
         self.terms.watch(beat.term)
         if beat.revision not in self.alike:  # it has other addresses, or they are being changed: it may not answer ours
             self.count_probes_anew()
@@ -535,6 +536,8 @@ class Core:
         index = self.plan.ports.index(name)
         if index < len(reports := self.peer_ports()):
             return reports[index].mac
+        if signed := self.ports[name].signed_mac:  # the plan's is as old as the settings
+            return signed
         return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
 
     def peer_ports(self) -> tuple[PortReport, ...]:

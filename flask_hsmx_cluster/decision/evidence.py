@@ -15,6 +15,8 @@ STRANGER_FRESH_S = 60.0
 LOSS_WINDOW = 50
 #: A conflicting MAC is shown this long after it was last seen, s.
 CONFLICT_SHOWN_S = 30.0
+#: The peer may send frames with its former MAC for so long, s: they are built beforehand, and new ones take a while.
+FORMER_MAC_S = 10.0
 #: Who hears others on a port this long after the peer, and lately, is not the one that is cut off, s.
 ALONE_AFTER_S, ALONE_FRESH_S = 0.1, 10.0
 #: After the other one's end was found broken what it says of this port counts for nothing for this long, s, and three
@@ -103,6 +105,12 @@ class PortEvidence:
     stranger_at: float | None = None
     neighbours: Neighbours = field(default_factory=Neighbours)
     neighbour_at: float | None = None  #: a stranger was heard who shows that this is the guests' network
+    #: the MAC that the peer signed last, the one before, and when that changed
+    signed_mac: bytes = b""
+    former_mac: bytes = b""
+    mac_changed_at: float = float("-inf")
+    #: MACs that used a shared address and that the peer may yet sign: when each was first seen, and the address
+    unsigned: dict[bytes, tuple[float, str]] = field(default_factory=dict)
     conflict_at: float | None = None
     conflict_mac: bytes = b""
     conflict_announced_at: float = float("-inf")
@@ -147,6 +155,19 @@ class PortEvidence:
         self.answered_at = self.both_ways_at = self.peer_heard_at = None
         self.unanswered = 0
         self.neighbours.forget_peer()
+        self.signed_mac = self.former_mac = b""
+
+    def signed(self, mac: bytes, now: float) -> None:
+        """Take the MAC that the peer says it has here: what was seen of it was no other device."""
+        if mac != self.signed_mac:
+            self.former_mac, self.signed_mac, self.mac_changed_at = self.signed_mac, mac, now
+        self.unsigned.pop(mac, None)
+        if mac == self.conflict_mac:
+            self.conflict_at = None
+
+    def was_peers(self, mac: bytes, now: float) -> bool:
+        """Return whether the peer had this MAC until a moment ago."""
+        return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_S
 
     def heard_stranger(self, mac: bytes, now: float) -> None:
         """Note that somebody else than the peer was heard."""

@@ -9,11 +9,16 @@ from .model import Beat, Cause, CauseKind, Kind, Phase, Role
 
 if TYPE_CHECKING:
     from .core import Core
+    from .evidence import PortEvidence
 
 #: A conflict is announced against at most this often per port, s (rule 12).
 CONFLICT_ANNOUNCE_S = 10.0
 #: The other gateway is not heard on a port for so many heartbeats, of which each path may carry every second one.
 MISSED_BEATS = 2.5
+#: The other gateway's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
+SIGNS_WITHIN_S = 3.0
+#: MACs that wait for that, per port: one is enough for an alarm, and a guest can make up any number.
+UNSIGNED_MOST = 8
 
 
 class Lan:
@@ -68,30 +73,49 @@ class Lan:
             port.answered(core.now)
             if core.role is Role.ACTIVE and core.active.handover is None and not core.passive.adopting:
                 core.active.peer_holds_too(port)
-        else:
-            first = not port.conflict(core.now)
-            port.conflict_at, port.conflict_mac = core.now, event.mac
-            if first:
-                core.note(
-                    "conflict",
-                    "critical",
-                    f"Another device ({event.mac.hex(':')}) uses {event.address} on {event.port}",
-                    ("its MAC is neither gateway's: it delays nothing, and is announced against",),
-                )
+        elif not port.was_peers(event.mac, core.now):
+            if event.mac == port.conflict_mac and port.conflict(core.now):
+                port.conflict_at = core.now
+            elif len(port.unsigned) < UNSIGNED_MOST:
+                port.unsigned.setdefault(event.mac, (core.now, event.address))
+            self._name_conflicts(port)
             if core.role is Role.ACTIVE and core.now - port.conflict_announced_at >= CONFLICT_ANNOUNCE_S:
                 port.conflict_announced_at = core.now
                 core.do(Announce())
 
+    def take_macs(self) -> None:
+        """Take the MACs that the other gateway has signed in its latest message."""
+        for port, told in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
+            if any(told.mac):
+                port.signed(told.mac, self.core.now)
+
+    def _name_conflicts(self, port: PortEvidence) -> None:
+        """Call a MAC another device's once the other gateway has had its time to sign it. Only the alarm waits."""
+        core = self.core
+        for mac, (seen_at, address) in list(port.unsigned.items()):
+            if core.now - seen_at < SIGNS_WITHIN_S and (core.peer_fresh() or core.phase is Phase.LISTENING):
+                continue
+            del port.unsigned[mac]
+            if not port.conflict(core.now):
+                core.note(
+                    "conflict",
+                    "critical",
+                    f"Another device ({mac.hex(':')}) uses {address} on {port.port}",
+                    ("its MAC is neither gateway's: it delays nothing, and is announced against",),
+                )
+            port.conflict_at, port.conflict_mac = core.now, mac
+
     def stranger(self, event: StrangerSeen) -> None:
         """Somebody else than the two was heard."""
         port = self.core.ports.get(event.port)
-        if port is not None:
+        if port is not None and not port.was_peers(event.mac, self.core.now):
             port.heard_stranger(event.mac, self.core.now)
 
     def watch_health(self) -> None:
         """Recompute what this gateway sees of its ports for itself."""
         core = self.core
         for index, port in enumerate(core.ports.values()):
+            self._name_conflicts(port)
             no_carrier = Cause(CauseKind.NO_CARRIER, index)
             unproven = no_carrier in core.health.causes and not port.forwards()
             core.health.report(no_carrier, not port.carrier or unproven, core.now)

@@ -389,6 +389,7 @@ class HeartbeatLoop:
             link = there.get(name)
             session.tell(events.Carrier(name, link is not None and link.carrier))
             session.stale |= (link.device if link else 0) != index
+            session.take_mac(name, link.mac if link else b"")
         if old is not None:
             self._carry_over(old, session)
         elif core.role is Role.PASSIVE and self._start_adopts is None:

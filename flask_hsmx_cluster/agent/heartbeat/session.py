@@ -252,11 +252,19 @@ class Session:
         for name, known in self.link_index.items():
             if known == link.device:
                 self.tell(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
-                port = self.watched.get(name) or self.asking.get(name)
-                if kind == RTM_DELLINK or (port and link.mac not in (b"", port.mac)):
+                if kind == RTM_DELLINK:
                     self.stale = True
+                else:
+                    self.take_mac(name, link.mac)
                 return
         if kind == RTM_NEWLINK and link.name in self.link_index:
+            self.stale = True
+
+    def take_mac(self, name: str, mac: bytes) -> None:
+        """Sign a port's new MAC from the next heartbeat on: the kernel uses it already, and new frames take seconds."""
+        port = self.watched.get(name) or self.asking.get(name)
+        if port is not None and len(mac) == 6 and mac != port.mac:  # a tunnel has none, or an IP address
+            port.mac = port.wire.mac = mac
             self.stale = True
 
     def start_clean(self) -> None:
