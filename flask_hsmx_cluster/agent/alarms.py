@@ -1,8 +1,9 @@
-"""The alarms of a gateway's membership; those of its parts are raised where they are seen."""
+"""The alarms of a gateway's membership, and how old alarms are; those of its parts are raised where they are seen."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import threading
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..errors import ClusterError, Replaced
@@ -56,6 +57,27 @@ def of_membership(
             "It is asked again by itself; see whether it can be reached. If it is gone for good, give up: `flask "
             "cluster leave --force`, or on the settings page.",
         )  # fmt: skip
+
+
+class Ages:
+    """Knows since when alarms last whose sources only say what is wrong at present. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._since: dict[str, float] = {}
+
+    def shown(self, found: Sequence[Alarm], now: float) -> list[dict[str, Any]]:
+        """Take all such alarms that there are, and return them as the verb ``status`` shows them.
+
+        :param now: boot time, s.
+        """
+        with self._lock:
+            self._since = {key: self._since.get(key, now) for key, *_ in found}
+            return [as_dict(alarm, self.of(alarm[0], now)) for alarm in found]
+
+    def of(self, key: str, now: float) -> float:
+        """Return for how long an alarm has been there, s; 0 if it is new."""
+        return max(0.0, now - self._since.get(key, now))
 
 
 def as_dict(alarm: Alarm, since_s: float) -> dict[str, Any]:

@@ -49,7 +49,7 @@ def _level(severity: str) -> int:
 
 
 class AlarmLog:
-    """Writes to the log when an alarm begins, becomes critical and is over; knows since when each of them lasts.
+    """Writes to the log when an alarm begins, becomes critical and is over.
 
     What is over a moment later is not written, nor what another alarm explains: people read of each cause once.
     """
@@ -63,16 +63,12 @@ class AlarmLog:
         :param now: boot time, s.
         """
         before, alarms = self._present, {one["key"]: one for one in found}
-        self._present = {key: before.get(key) or _Present(now, now + LASTS_S) for key in alarms}
+        self._present = {key: before.get(key) or _Present(now + LASTS_S) for key in alarms}
         for key, alarm in alarms.items():
             level = logging.INFO if key in CALM else _level(alarm["severity"])
             self._present[key].look(alarm, level, explained=_cause(key) in alarms, now=now)
         for key in before.keys() - alarms.keys():
             before[key].over()
-
-    def since(self, key: str, now: float) -> float:
-        """Return since when an alarm lasts, boot time in s; ``now`` if it is new."""
-        return self._present[key].since if key in self._present else now
 
 
 @dataclass
@@ -83,7 +79,6 @@ class _Present:
     :ivar level: at which it was written; 0: it was not.
     """
 
-    since: float
     due: float
     level: int = 0
     text: str = ""

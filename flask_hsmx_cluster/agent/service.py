@@ -123,6 +123,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
         self._managers = ManagersWatch()
         self._alarm_log = AlarmLog()
+        self._ages = alarms.Ages()
         self._started_at = boot_time_s()
         self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
         self._exchange.handle("hello", lambda _sender, _arguments: {})
@@ -333,8 +334,10 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
 
     def _say_not_in_force(self, snapshot: dict[str, Any], why: ClusterError) -> None:
         """Say of the hot side, which knows of no cluster, what is behind that. Its role stays what it is."""
+        now = boot_time_s()  # a gateway is replaced at any time; other causes are there from the agent's start
+        since_s = self._ages.of("replaced", now) if isinstance(why, Replaced) else now - self._started_at
         snapshot["node"] |= {
-            "since_s": round(boot_time_s() - self._started_at, 1),
+            "since_s": round(since_s, 1),
             "why": f"its cluster settings are not in force: {why.message}",
             "phase": "out_of_force",
             "phase_text": "is in a cluster, but neither serves nor stands by",
@@ -361,7 +364,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         now = boot_time_s()
         return [
             *snapshot["alarms"],
-            *(alarms.as_dict(alarm, now - self._alarm_log.since(alarm[0], now)) for alarm in found),
+            *self._ages.shown(found, now),
             *(alarms.as_dict((one.key, "warning", one.text, one.remedy), now - since)
               for one, since in self._managers.alarms()),
             *(self._data.alarms() if self._data else ()),

@@ -154,10 +154,8 @@ def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytes
     alarms.look([alarm("warning", "It ends in 5 days.")], 10.0)
     alarms.look([alarm("warning", "It ends in 4 days.")], 20.0)
     alarms.look([alarm("critical", "It ends today.")], 30.0)
-    assert alarms.since("certificate", 40.0) == 5.0
     alarms.look([alarm("critical", "It ends today.")], 40.0)
     alarms.look([], 50.0)
-    assert alarms.since("certificate", 60.0) == 60.0
     assert levels(caplog) == [
         (30, "It ends in 5 days. Renew it."), (40, "It ends today. Renew it."), (30, "Over: It ends today."),
     ]  # fmt: skip

@@ -63,7 +63,7 @@ class ArbiterHand:
 
     def seen(self, answers: bool | None, text: str) -> None:
         """Note whether it answers."""
-        if answers is not self.answers:
+        if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
             self.since = boot_time_s()
         self.answers, self.text = answers, text
 
