@@ -17,11 +17,11 @@ def text(status: Mapping[str, Any]) -> str:
     """Return the metrics of an answer to ``status``. What is not known is left out."""
     lines: list[str] = []
     for name, kind, words, samples in _metrics(status):
-        known = [(labels, value) for labels, value in samples if value is not None]
+        # By their labels: two alarms can have one key, and Prometheus takes no series twice.
+        known = {_labels(labels): value for labels, value in samples if value is not None}
         if known:
             lines += [f"# HELP {_PREFIX}{name} {words}", f"# TYPE {_PREFIX}{name} {kind}"]
-            lines += [f"{_PREFIX}{name}{_labels(labels)} {float(value):g}" if isinstance(value, float)
-                      else f"{_PREFIX}{name}{_labels(labels)} {int(value)}" for labels, value in known]  # fmt: skip
+            lines += [f"{_PREFIX}{name}{labels} {_number(value)}" for labels, value in known.items()]
     return "\n".join(lines) + "\n"
 
 
@@ -130,6 +130,11 @@ def _jobs(jobs: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[S
     yield "job_failed", "gauge", "Whether its last run has failed.", [
         ({"job": one["name"]}, int(str(one["result"]).startswith("failed"))) for one in jobs
     ]
+
+
+def _number(value: float) -> str:
+    """Return a value with the 15 digits that a float is sure of: more would show the noise of a division."""
+    return f"{value:.15g}" if isinstance(value, float) else str(int(value))
 
 
 def _seconds(milliseconds: float | None) -> float | None:

@@ -44,6 +44,13 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
         assert line in lines, line
 
 
+def test_metrics_keep_their_digits_and_no_series_comes_twice(client: FlaskClient, formed: FakeAgent) -> None:
+    formed.data = {**data_status(), "degraded_since_s": 31536000.7}
+    formed.alarms = [{"key": "k", "severity": "warning", "text": text, "remedy": "", "since_s": 1.0} for text in "ab"]
+    lines = client.get(f"{PREFIX}/metrics").text.splitlines()
+    assert "hsmx_cluster_data_degraded_seconds 31536000.7" in lines and len(lines) == len(set(lines))
+
+
 def test_a_token_lets_a_monitor_in_and_nothing_else_does(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: False, HSMX_CLUSTER_METRICS_TOKEN=TOKEN)
     client = app.test_client()
