@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..errors import ClusterError
+from ..network.handshake import why_failed
 from ..network.http_body import read_body
 from .declare import Arbiter, address_of
 
@@ -174,7 +175,10 @@ class Etcd:
             raise NoAnswer("answers more than etcd does")
         if status != 200:
             raise NoAnswer(f"answers {status}{_reason(content)}")
-        return _object(content)
+        told = _object(content)
+        if "error" in told:  # a renewal is a stream, whose status may be sent before it fails
+            raise NoAnswer(f"answers with an error{_reason(content)}")
+        return told
 
     def _connect(self) -> http.client.HTTPConnection:
         """Return a connection that etcd has proved itself on.
@@ -203,7 +207,7 @@ class Etcd:
             if isinstance(error, TimeoutError):
                 raise NoAnswer("does not answer in time") from None
             if isinstance(error, OSError):
-                raise NoAnswer(f"does not speak TLS as expected ({_said(error)})") from None
+                raise NoAnswer(why_failed(error)) from None
             raise
         connection = http.client.HTTPConnection(host, port)
         connection.sock = encrypted
@@ -260,9 +264,19 @@ def _number(value: object) -> int:
 
 
 def _reason(content: bytes) -> str:
-    with suppress(NoAnswer):
-        return f": {_clean(str(_object(content).get('error', '')))}"
-    return ""
+    """Return why etcd refuses, after a colon; nothing if it does not say.
+
+    It is in ``error`` up to version 3.5 and in ``message`` alone from 3.6 on; a stream has it one level down. What is
+    refused before it reaches the JSON interface gets plain text.
+    """
+    try:
+        told = _object(content)
+    except NoAnswer:
+        told = {"message": content.decode(errors="replace")}
+    if isinstance(told.get("error"), dict):
+        told = told["error"]
+    reason = _clean(str(told.get("message") or told.get("error") or "")).strip()
+    return f": {reason}" if reason else ""
 
 
 def _said(error: OSError) -> str:
@@ -270,4 +284,4 @@ def _said(error: OSError) -> str:
 
 
 def _clean(text: str) -> str:
-    return "".join(sign if sign.isprintable() else " " for sign in text)[:100]
+    return "".join(sign if sign.isprintable() else " " for sign in text)[:120]

@@ -262,6 +262,28 @@ def test_what_is_no_answer_of_etcd_is_none(authority: Authority, serve: Any, cas
             one.hold("/k", "a", 6)
 
 
+@pytest.mark.parametrize("status", [200, 503])
+@pytest.mark.parametrize("inner", [{"grpc_code": 14, "http_code": 503}, {"code": 14}])
+def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
+    server = serve(Model())
+    with client(stated(authority, server.port)) as one:
+        one.hold("/k", "a", 6)
+        server.answer = answers(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
+        with pytest.raises(NoAnswer, match=r": no leader$"):
+            one.hold("/k", "a", 6)
+
+
+@pytest.mark.parametrize(
+    ("body", "said"),
+    [({"error": "no leader"}, ": no leader"), ({"code": 14, "message": "no leader"}, ": no leader"),
+     (b"in plain text\n", ": in plain text"), ({}, "")],
+)  # fmt: skip
+def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any, body: object, said: str) -> None:
+    server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
+    with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"answers 503{said}$"):
+        one.look()
+
+
 def told(path: str, **parts: Any) -> Answer:
     """Answer as the model does, but on one path with other parts."""
     model = Model()

@@ -23,7 +23,7 @@ ALLOWED = {
     "services": {"logs", "errors", "agent_line", "network", "memory_file"},
     "notify": {"logs", "errors", "settings", "network"},
     "files": {"logs", "errors", "agent_line", "network", "whole_file"},
-    "renewal": {"logs", "errors"},
+    "renewal": {"network", "logs", "errors"},
     "arbiter": {"logs", "errors", "agent_line", "network"},
     "agent": {"decision", "network", "settings", "firewall", "replication", "services", "files", "notify", "renewal",
               "arbiter", "errors", "logs",
@@ -123,7 +123,7 @@ def test_the_arbiter_is_asked_by_a_process_of_its_own() -> None:
                 assert name.split(".")[2] in TOLD, f"{path.name} imports {name}"
     for path in modules("arbiter"):
         ours = {name for name in imports(path) if name.startswith("flask_hsmx_cluster.network.")}
-        assert {name.split(".")[2] for name in ours} <= {"clock", "http_body"}, path.name
+        assert {name.split(".")[2] for name in ours} <= {"clock", "handshake", "http_body"}, path.name
     for name in TOLD:
         heavy = {"ssl", "socket", "http", "flask"}
         assert not {found.split(".")[0] for found in imports(PACKAGE / "arbiter" / f"{name}.py")} & heavy, name
