@@ -1,6 +1,7 @@
 """``python -m flask_hsmx_cluster.notify``: send one message and end. The agent, which has no TLS, starts it.
 
-A line of JSON comes in (``target``, ``message``) and one goes out (``ok``, ``answer``).
+A line of JSON comes in (``target``, ``message``, perhaps ``within_s``) and one goes out (``ok``: it is not to be sent
+again; ``answer``; where it was partly delivered, ``flaw`` and ``later``).
 """
 
 from __future__ import annotations
@@ -9,13 +10,14 @@ import json
 import resource
 import signal
 import sys
+from functools import partial
 from typing import Any
 
 from .. import logs
 from ..errors import ClusterError
 from ..settings.notify import Target
 from . import mail, syslog, webhook
-from .delivery import ALL_S, DeliveryFailed
+from .delivery import ALL_S, DeliveryFailed, PartlyDelivered
 from .texts import Message
 
 #: What a server's answers may take of the memory, bytes.
@@ -28,6 +30,8 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
     try:
         target, message = Target.from_dict(request["target"]), Message.from_dict(request["message"])
         return {"ok": True, "answer": _WAYS[target.kind](target, message)}
+    except PartlyDelivered as partly:
+        return {"ok": True, "answer": partly.message, "flaw": partly.flaw, "later": list(partly.later)}
     except ClusterError as error:
         return {"ok": False, "answer": f"{error.message} {error.remedy}".strip()}
     except Exception as error:
@@ -37,13 +41,17 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
 def main() -> None:
     logs.set_up()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
-    signal.signal(signal.SIGALRM, _too_late)
-    signal.alarm(ALL_S)
-    print(json.dumps(answer(json.load(sys.stdin))))
+    request = json.load(sys.stdin)
+    within_s = max(ALL_S, int(request.get("within_s", 0)))
+    signal.signal(signal.SIGALRM, partial(_too_late, within_s))
+    signal.alarm(within_s)
+    result = answer(request)
+    signal.alarm(0)
+    print(json.dumps(result))
 
 
-def _too_late(*_: object) -> None:
-    raise DeliveryFailed(f"The server kept us waiting for more than {ALL_S} s.", "Is it reachable from this gateway?")
+def _too_late(within_s: int, *_: object) -> None:
+    raise DeliveryFailed(f"The server kept us waiting for more than {within_s} s.", "See its log for what is slow.")
 
 
 if __name__ == "__main__":

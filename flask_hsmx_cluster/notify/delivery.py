@@ -6,11 +6,12 @@ import hashlib
 import hmac
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError
+from ..network.handshake import OLD_VERSION, why_failed
 
 
 class _Connection(Protocol):
@@ -23,8 +24,10 @@ class _Connection(Protocol):
 
 T = TypeVar("T", bound=_Connection)
 
-#: Longest wait for one step of the conversation, and for all of it, s.
+#: Longest wait for a connection, and for an answer, s: servers pause on purpose, and scan what they get.
 STEP_S = 8.0
+ANSWER_S = 30.0
+#: ... and for all of it, unless the agent allows more: that of version 0.1 ends this process after 30 s.
 ALL_S = 20
 #: Characters of a server's answer that are shown.
 ANSWER_MOST = 200
@@ -34,6 +37,20 @@ class DeliveryFailed(ClusterError):
     """A message did not reach its target."""
 
     code = "delivery"
+
+
+class PartlyDelivered(ClusterError):
+    """Somebody has the message, or may have it, so it must not be sent to everybody again.
+
+    :param flaw: what no further attempt mends, with its remedy; empty: nothing.
+    :param later: recipients for whom the server wants it later.
+    """
+
+    code = "partly_delivered"
+
+    def __init__(self, message: str, flaw: str = "", later: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.flaw, self.later = flaw, later
 
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
@@ -48,8 +65,9 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
         return DeliveryFailed(f"The certificate of {host} is not trusted: {error.verify_message}.",
                               "Enter its fingerprint if it is the right server.")  # fmt: skip
     if isinstance(error, ssl.SSLError):
-        return DeliveryFailed(f"{where} does not speak TLS as expected: {error.reason or error}.",
-                              "Is it the right port, and the right protection?")  # fmt: skip
+        old = getattr(error, "reason", None) in OLD_VERSION
+        remedy = "Turn on TLS 1.2 or later there." if old else "Is it the right port, and the right protection?"
+        return DeliveryFailed(f"{where} {why_failed(error)}.", remedy)
     if isinstance(error, TimeoutError):
         return DeliveryFailed(f"{where} does not answer in time.", "Is it reachable from this gateway?")
     if isinstance(error, ConnectionRefusedError):

@@ -2,25 +2,36 @@
 
 from __future__ import annotations
 
+import fcntl
+import re
 import smtplib
+import socket
 import ssl
+import sys
+import termios
 from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
 from ..settings.notify import Target, mail_server
 from . import texts
-from .delivery import STEP_S, DeliveryFailed, failure, said, trusting
+from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, failure, said, trusting
 from .texts import Message
 
 #: Who we say that we are. Left to itself, smtplib asks the DNS for this machine's name, and waits.
 HELLO = "[127.0.0.1]"
+#: TLS answers a server that hangs up with an alert, which is never acknowledged and is no part of the mail; bytes.
+ALERT_MOST = 85
+
+#: Code and words of the server, by recipient.
+Refusals = dict[str, tuple[int, bytes]]
 
 
 def send(target: Target, message: Message) -> str:
     """Send a message and return the server's answer.
 
     :raises DeliveryFailed: it was not taken.
+    :raises PartlyDelivered: it was not taken for everybody, or the server has it and does not say so.
     """
     host, port = mail_server(target)
     mail = written(target, message)
@@ -28,12 +39,12 @@ def send(target: Target, message: Message) -> str:
         with closing(_connected(target, host, port)) as server:
             if target.user:
                 server.login(target.user, target.password)
-            refused = server.send_message(mail, target.sender, list(target.recipients))
-            with suppress(OSError):  # it has the mail, however it parts
-                server.quit()
-        if refused:
-            raise _nobody(refused)
-        return "The mail server has taken it for " + ", ".join(target.recipients) + "."
+            refused = _address(server, target)
+            confirmed = _transmit(server, mail)
+            with suppress(OSError, DeliveryFailed):  # it has the mail, however it parts, and if our time is up
+                if confirmed:
+                    server.quit()
+        return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
         raise DeliveryFailed(f"{host} does not accept user name and password: {_words(error)}",
                              "Type them again.") from None  # fmt: skip
@@ -41,7 +52,7 @@ def send(target: Target, message: Message) -> str:
         raise DeliveryFailed(f"{host} does not accept the sender {target.sender}: {_words(error)}",
                              "Which sender may this user have?") from None  # fmt: skip
     except smtplib.SMTPRecipientsRefused as error:
-        raise _nobody(error.recipients) from None
+        raise DeliveryFailed(_not_accepted(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
         raise DeliveryFailed(f"{host} cannot do that: {said(str(error))}",
                              "Choose another protection or port.") from None  # fmt: skip
@@ -51,6 +62,9 @@ def send(target: Target, message: Message) -> str:
         raise DeliveryFailed("User name and password of a mail server have ASCII characters only.",
                              "Choose another password.") from None  # fmt: skip
     except (smtplib.SMTPException, ValueError) as error:  # ValueError: what it says in a login is no base64
+        if isinstance(error.__context__, TimeoutError):  # smtplib calls that a closed connection
+            raise DeliveryFailed(f"{host} port {port} does not answer in time.",
+                                 "Is it the right port, and the right protection?") from None  # fmt: skip
         raise DeliveryFailed(f"{host} does not speak SMTP as expected: {said(str(error))}",
                              "Is it the right port, and the right protection?") from None  # fmt: skip
     except OSError as error:
@@ -73,14 +87,90 @@ def written(target: Target, message: Message) -> EmailMessage:
     return mail
 
 
+def _address(server: smtplib.SMTP, target: Target) -> Refusals:
+    """Name sender and recipients, and return who is refused.
+
+    Step by step: after a failure of ``send_message`` nobody knows whether the server has the mail.
+    """
+    server.ehlo_or_helo_if_needed()
+    code, words = server.mail(target.sender)
+    if code != 250:
+        raise smtplib.SMTPSenderRefused(code, words, target.sender)
+    refused: Refusals = {}
+    for one in target.recipients:
+        code, words = server.rcpt(one)
+        if code // 100 != 2:
+            refused[one] = code, words
+        if code == 421 or refused.keys() == set(target.recipients):  # 421: it hangs up
+            raise smtplib.SMTPRecipientsRefused(refused)
+    return refused
+
+
+def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
+    """Send the content; return whether the server has confirmed it, False if it has all of it and says nothing.
+
+    Such a server delivers it as a rule, so that each further attempt would be one more mail.
+    """
+    code, words = server.docmd("DATA")
+    if code != 354:
+        raise smtplib.SMTPDataError(code, words)
+    content = mail.as_bytes(policy=mail.policy.clone(linesep="\r\n"))
+    assert server.sock is not None
+    with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:  # smtplib closes its own at a failure
+        server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
+        try:
+            code, words = server.getreply()
+        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # the second: this process's time is up
+            if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
+                raise DeliveryFailed("The mail did not reach the server as a whole.",
+                                     "See its log, and whether large packets get there.") from None  # fmt: skip
+            return False
+    if code // 100 != 2:
+        raise smtplib.SMTPDataError(code, words)
+    return True
+
+
+def _unacknowledged(connection: socket.socket) -> bool:
+    """Return whether the kernel still has some of the mail that the other machine has not acknowledged."""
+    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > ALERT_MOST
+
+
+def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
+    """Return that everybody has it, or raise :class:`PartlyDelivered`."""
+    taken = ", ".join(one for one in target.recipients if one not in refused)
+    words = (
+        f"The mail server has taken it for {taken}." if confirmed else
+        f"The mail server got the whole mail for {taken}, but did not confirm it. See its log for whether it went out."
+    )  # fmt: skip
+    if confirmed and not refused:
+        return words
+    for_good = {one: answer for one, answer in refused.items() if answer[0] // 100 != 4}
+    flaw = f"{'' if confirmed else words} {_not_accepted(for_good)}".strip()
+    later = [one for one in refused if one not in for_good]
+    raise PartlyDelivered(f"{words} {_not_accepted(refused)}".strip(), flaw, later)
+
+
+class _Patient(smtplib.SMTP):
+    """Waits longer for an answer, also the greeting, than for the connection: a name's next address is tried soon."""
+
+    def getreply(self) -> tuple[int, bytes]:
+        if self.sock is not None:
+            self.sock.settimeout(ANSWER_S)
+        return super().getreply()
+
+
+class _PatientTLS(_Patient, smtplib.SMTP_SSL):
+    """The same with TLS from the start."""
+
+
 def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
     if target.security == "none":
-        return smtplib.SMTP(host, port, HELLO, timeout=STEP_S)
+        return _Patient(host, port, HELLO, timeout=STEP_S)
 
     def connect(context: ssl.SSLContext) -> smtplib.SMTP:
         if target.security == "tls":
-            return smtplib.SMTP_SSL(host, port, HELLO, timeout=STEP_S, context=context)
-        server = smtplib.SMTP(host, port, HELLO, timeout=STEP_S)
+            return _PatientTLS(host, port, HELLO, timeout=STEP_S, context=context)
+        server = _Patient(host, port, HELLO, timeout=STEP_S)
         try:
             server.starttls(context=context)  # raises where it is not offered: never without
         except BaseException:
@@ -96,6 +186,10 @@ def _words(error: smtplib.SMTPResponseException) -> str:
                 if isinstance(error.smtp_error, bytes) else f"{error.smtp_code} {error.smtp_error}")  # fmt: skip
 
 
-def _nobody(refused: dict[str, tuple[int, bytes]]) -> DeliveryFailed:
-    (address, (code, answer)), *_ = refused.items()
-    return DeliveryFailed(f"The mail server does not accept {address}: {code} {said(answer)}", "Correct the address.")
+def _not_accepted(refused: Refusals) -> str:
+    if not refused:
+        return ""
+    each = "; ".join(f"{one}: {code} {said(words).rstrip('.')}" for one, (code, words) in refused.items())
+    for_now = all(code // 100 == 4 for code, _ in refused.values())
+    remedy = "If that lasts, see its log." if for_now else "Correct or remove the address."
+    return f"The mail server does not accept {each}. {remedy}"

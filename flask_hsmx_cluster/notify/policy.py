@@ -23,6 +23,10 @@ MOST_WAITING = 100
 MOST_SAID = 300
 #: After a start an alarm that is not seen is not over yet: it may just not have been looked at, s.
 GRACE_S = 45.0
+#: Waits before each further attempt for recipients whom a mail server has put off, s; greylisting takes minutes.
+PUT_OFF_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
+#: Messages that may wait for that; of more the oldest are given up.
+MOST_PUT_OFF = 20
 
 
 @dataclass(frozen=True)
@@ -69,6 +73,19 @@ class Said:
     again: int = 0
 
 
+@dataclass(frozen=True)
+class PutOff:
+    """A message that some recipients have, and that the mail server wants later for these.
+
+    :param attempts: made for these alone.
+    """
+
+    news: tuple[News, ...]
+    recipients: tuple[str, ...]
+    next_at: float
+    attempts: int
+
+
 @dataclass
 class Voice:
     """One target's part: what it was told, what waits for it, and how it answers."""
@@ -82,6 +99,8 @@ class Voice:
     waits_since: float = 0.0
     next_at: float = 0.0
     delivered_at: float | None = None
+    flaw: str = ""  #: why messages that count as delivered may not reach everybody
+    put_off: list[PutOff] = field(default_factory=list)
 
     # -- listening --------------------------------------------------------------------------------------------
 
@@ -159,8 +178,12 @@ class Voice:
     def _say(self, kind: str, alarm: Alarm, now: float, wall: str, times: int = 1) -> None:
         news = News(kind, alarm.ident, alarm.key, alarm.gateway, alarm.severity, alarm.text, alarm.remedy, wall, times)
         self.said[alarm.ident] = Said(news, now)
-        if not any(one.ident == alarm.ident and one.kind == "raised" for one in self.waiting):
-            self._wait(news, now)
+        for at, one in enumerate(self.waiting):
+            if one.ident == alarm.ident and one.kind == "raised":
+                if not at_least(one.severity, news.severity):  # with another id: the milder one may be on its way
+                    self.waiting[at] = news.named()
+                return
+        self._wait(news, now)
 
     def _wait(self, news: News, now: float) -> None:
         if not self.waiting:
@@ -189,10 +212,16 @@ class Voice:
         ripe = self.waiting and now >= self.next_at and now - self.waits_since >= SETTLE_S
         return tuple(self.waiting) if ripe else ()
 
-    def delivered(self, sent: Sequence[News], now: float) -> None:
-        """Take note that a message has arrived."""
-        ids = {one.id for one in sent}
-        self.waiting = [one for one in self.waiting if one.id not in ids]
+    def delivered(self, sent: Sequence[News], now: float, wall: str = "") -> None:
+        """Take note that a message has arrived. Of an alarm that ended while it was on its way the end is still due.
+
+        :param wall: the present wall time, ISO.
+        """
+        told = {one.id: one for one in sent}
+        self.waiting = [
+            replace(told[one.id], kind="over", at=wall or one.at, times=1, id="").named() if one.id in told else one
+            for one in self.waiting if one != told.get(one.id)
+        ]  # fmt: skip
         self.failures, self.error, self.dropped = 0, "", 0
         self.delivered_at, self.next_at, self.waits_since = now, now + BETWEEN_S, now
 
@@ -202,6 +231,16 @@ class Voice:
         self.error = why
         first, longest = RETRY_S
         self.next_at = now + min(longest, first * 2.0 ** min(self.failures - 1, 20))
+
+    def try_later(self, news: tuple[News, ...], to: tuple[str, ...], why: str, now: float, attempts: int = 0) -> None:
+        """Keep a message for the recipients who do not have it yet, or give them up.
+
+        :param attempts: made for them alone so far.
+        """
+        if attempts < len(PUT_OFF_S):
+            self.put_off.append(PutOff(news, to, now + PUT_OFF_S[attempts], attempts))
+        if attempts >= len(PUT_OFF_S) or len(self.put_off) > MOST_PUT_OFF:
+            self.flaw, self.put_off = why, self.put_off[-MOST_PUT_OFF:]
 
     # -- the other gateway ------------------------------------------------------------------------------------
 
@@ -233,7 +272,7 @@ class Voice:
         self.waiting = [
             one for one in self.waiting if one.id not in handed and one.kind not in ("raised", "reminder")
         ]  # fmt: skip
-        self.failures, self.error, self.next_at = 0, "", 0.0
+        self.failures, self.error, self.flaw, self.next_at = 0, "", "", 0.0
 
     # -- on disk ----------------------------------------------------------------------------------------------
 
@@ -246,6 +285,11 @@ class Voice:
             ],
             "waiting": [one.as_dict() for one in self.waiting],
             "dropped": self.dropped,
+            "flaw": self.flaw,
+            "put_off": [
+                {"news": [news.as_dict() for news in one.news], "recipients": one.recipients, "attempts": one.attempts}
+                for one in self.put_off
+            ],
         }
 
     @classmethod
@@ -257,6 +301,11 @@ class Voice:
         """
         voice = cls(waiting=[News.from_dict(one) for one in data["waiting"]][:MOST_WAITING], waits_since=now)
         voice.dropped = int(data["dropped"])
+        voice.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
+        for one in data.get("put_off", ()):
+            news, to = tuple(map(News.from_dict, one["news"])), tuple(map(str, one["recipients"]))
+            if news:
+                voice.try_later(news, to, voice.flaw, now, max(0, int(one["attempts"])))
         voice.adopt(data["said"], now - passed_s)
         return voice
 

@@ -13,7 +13,7 @@ from typing import Any
 from ..network.http_body import read_body
 from ..settings.notify import Target, webhook
 from . import texts
-from .delivery import STEP_S, DeliveryFailed, failure, said, trusting
+from .delivery import ANSWER_S, STEP_S, DeliveryFailed, failure, said, trusting
 from .texts import Message
 
 #: Of an answer that much is read, bytes.
@@ -33,8 +33,9 @@ def send(target: Target, message: Message) -> str:
         try:
             path = (url.path or "/") + (f"?{url.query}" if url.query else "")
             connection.request("POST", path, payload, headers(target, payload, int(time.time())))
+            connection.sock.settimeout(ANSWER_S)
             with connection.getresponse() as answer:
-                text = said(read_body(answer, ANSWER_READ))
+                text = _text(answer)
         finally:
             connection.close()
     except http.client.HTTPException as error:
@@ -80,6 +81,14 @@ def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
         signature = hmac.new(target.password.encode(), f"{now}.".encode() + payload, hashlib.sha256).hexdigest()
         found["X-HSMX-Signature"] = f"sha256={signature}"
     return found
+
+
+def _text(answer: http.client.HTTPResponse) -> str:
+    """Return the body, if it comes: the status alone says whether the message was taken."""
+    try:
+        return said(read_body(answer, ANSWER_READ))
+    except (OSError, http.client.HTTPException, DeliveryFailed):  # the last: this process's time is up
+        return ""
 
 
 def _connected(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:

@@ -8,6 +8,7 @@ import hmac
 import http.server
 import json
 import os
+import smtplib
 import socket
 import socketserver
 import ssl
@@ -28,6 +29,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from flask_hsmx_cluster.agent.notify.sender import Sending
+from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
 from flask_hsmx_cluster.notify.news import News
@@ -134,7 +136,9 @@ class Mailbox:
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
-            if verb in self.answers:
+            if line in self.answers:
+                say(self.answers[line])
+            elif verb in self.answers:
                 say(self.answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
@@ -152,7 +156,10 @@ class Mailbox:
                 while (part := files[0].readline()) != b".\r\n":
                     content += part
                 self.mails.append(content)
-                say("250 queued as 7")
+                if (last := self.answers.get(".", "250 queued as 7")) == "hang up":
+                    return
+                if last:
+                    say(last)
             elif verb == "QUIT":
                 say("221 bye")
                 return
@@ -253,6 +260,8 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> Non
     [
         ({"MAIL": "550 no such sender"}, "does not accept the sender gateway@example.com: 550 no such sender"),
         ({"RCPT": "550 5.1.1 unknown"}, "does not accept night@example.com: 550 5.1.1 unknown"),
+        ({".": "451 scanner down"}, "does not take the mail: 451 scanner down"),
+        ({"rcpt TO:<x@example.com>": "421 closing"}, "421 closing"),
         ({"DATA": "452 disk full"}, "does not take the mail: 452 disk full"),
         ({"MAIL": "550 \x00\x1b[2J" * 300}, "does not accept the sender"),
     ],
@@ -294,6 +303,70 @@ def test_a_mail_that_was_taken_is_taken_however_the_server_parts() -> None:
     assert len(box.mails) == 1
 
 
+def outcome(target: Target) -> dict[str, Any]:
+    return process.answer({"target": target.as_dict(), "message": MESSAGE.as_dict()})
+
+
+def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -> None:
+    box = Mailbox(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
+    with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
+        sending = Sending(target, MESSAGE)
+        arrived, answer = sending.wait()
+    assert arrived and len(box.mails) == 1 and "taken it for here@x.org." in answer and "450 greylisted" in answer
+    assert sending.flaw == "The mail server does not accept gone@x.org: 550 unknown. Correct or remove the address."
+    assert sending.later == ("grey@x.org",)
+
+
+@pytest.mark.parametrize("last", ["", "hang up"])
+@pytest.mark.parametrize("arrived", [True, False])
+def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
+    last: str, arrived: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def send(server: smtplib.SMTP, content: str | bytes) -> None:
+        smtplib.SMTP.send(server, content)
+        if isinstance(content, bytes) and not last:  # only the answer that never comes is not waited for
+            monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+
+    monkeypatch.setattr(mail._Patient, "send", send)
+    monkeypatch.setattr(mail, "_unacknowledged", lambda _: not arrived)
+    with mailing(Mailbox(answers={".": last}), security="none") as target:
+        told = outcome(target)
+    assert told["ok"] is arrived and ("did not confirm" in told.get("flaw", "")) is arrived
+
+
+def test_a_server_that_hangs_up_on_tls_has_the_mail_too(certificate: Certificate) -> None:
+    box = Mailbox(certificate.context, answers={".": "hang up"})
+    with mailing(box, fingerprint=certificate.fingerprint) as target:
+        assert "did not confirm" in outcome(target)["flaw"] and len(box.mails) == 1
+
+
+def test_the_kernel_knows_what_has_not_arrived() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as deaf, socket.create_connection(deaf.getsockname()) as connection:
+        assert not mail._unacknowledged(connection)
+        connection.send(bytes(32 << 20), socket.MSG_DONTWAIT)
+        assert mail._unacknowledged(connection)
+
+
+def test_a_server_that_does_not_greet_is_called_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="not answer in time"):
+        mail.send(replace(MAIL, address=f"127.0.0.1:{silent.getsockname()[1]}", security="none"), MESSAGE)
+
+
+def test_what_was_taken_stays_taken_when_the_time_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._too_late(20))
+    monkeypatch.setattr(webhook, "read_body", lambda *_: process._too_late(20))
+    with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
+        assert outcome(target)["ok"] and outcome(hook)["ok"]
+
+
+def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
+    box = Mailbox()
+    with mailing(box, security="none") as target:
+        mail.send(target, replace(MESSAGE, news=(replace(DEAD, text="."),)))
+    assert b"\r\n..\r\nWhat to do" in box.mails[0]
+
+
 def test_no_text_of_an_alarm_becomes_a_header() -> None:
     with pytest.raises(ValueError, match="Header"):
         mail.written(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
@@ -318,6 +391,11 @@ def test_a_webhook_gets_signed_json() -> None:
     assert [(one["state"], one["key"], one["id"]) for one in told["news"]] == [
         ("raised", "peer", "n1"), ("over", "disk", "n2"),
     ]  # fmt: skip
+
+
+def test_a_success_with_a_broken_body_is_a_success() -> None:
+    with hooked(reply(200, b"no chunk", **{"Transfer-Encoding": "chunked"})) as (target, _):
+        assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 200 OK"
 
 
 def test_redirects_are_not_followed() -> None:

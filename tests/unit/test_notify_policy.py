@@ -116,6 +116,19 @@ def test_one_that_is_over_before_it_was_told_is_told_as_such(target: Listener) -
     assert target.run(60) == [["passed peer"]]
 
 
+@pytest.mark.parametrize(
+    ("then", "told"), [((), "over disk"), ((Alarm(DISK.ident, "disk", "a", "critical", "Full."),), "raised disk")]
+)
+def test_what_changes_while_a_slow_server_takes_the_message_is_told(
+    target: Listener, then: tuple[Alarm, ...], told: str
+) -> None:
+    target.run(1, DISK)
+    on_its_way = tuple(target.voice.waiting)
+    target.run(1, *then)
+    target.voice.delivered(on_its_way, target.now)
+    assert target.run(100, *then) == [[told]]
+
+
 def test_only_what_is_severe_enough_is_told(target: Listener) -> None:
     limits = Limits("critical", 1800.0, 0.0)
     assert target.run(60, DISK, DEAD, limits=limits) == [["raised peer"]]

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.agent.notify import memory, side
 from flask_hsmx_cluster.agent.notify.collect import events, identity, not_ready
 from flask_hsmx_cluster.agent.notify.side import Notifier
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.notify.policy import GRACE_S
+from flask_hsmx_cluster.notify.policy import GRACE_S, PUT_OFF_S
 from flask_hsmx_cluster.notify.texts import Message
 from flask_hsmx_cluster.settings.notify import Target
 
@@ -36,12 +36,16 @@ class Post:
 
     got: list[str] = field(default_factory=list)
     refuses: str = ""
+    flaw: str = ""
+    later: tuple[str, ...] = ()
+    to: list[tuple[str, ...]] = field(default_factory=list)
 
     def by(self, gateway: str) -> Any:
-        def send(_target: Target, message: Message) -> _Sent:
+        def send(target: Target, message: Message) -> _Sent:
+            self.to.append(target.recipients)
             if not self.refuses:
                 self.got.extend(f"{gateway}: {one.kind} {one.key}" for one in message.news)
-            return _Sent(message, self.refuses)
+            return _Sent(message, self.refuses, self.flaw, self.later)
 
         return send
 
@@ -50,6 +54,8 @@ class Post:
 class _Sent:
     message: Message
     refused: str
+    flaw: str
+    later: tuple[str, ...]
 
     def result(self) -> tuple[bool, str]:
         return not self.refused, self.refused or "200 OK"
@@ -215,6 +221,53 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
     assert "A: raised disk" in pair.run(10), "it is reachable again, so nothing waits any longer"
 
 
+def mail_to(pair: Pair, *recipients: str) -> None:
+    target = Target("night", "mail", "mail.example", sender="gateway@x.org", recipients=recipients)
+    held = pair.world.a.service.settings()
+    pair.world.a.service.propose({**held["settings"], "notify": [target.as_dict()]}, held["revision"])
+
+
+def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twice(pair: Pair) -> None:
+    mail_to(pair, "a@x.org", "b@x.org")
+    pair.post.flaw, pair.alarms["A"] = "b@x.org is unknown.", ["disk"]
+    assert pair.run(90) == ["A: raised disk"]
+    (alarm,) = pair.notifiers["A"].alarms()
+    assert "b@x.org is unknown." in alarm[2] and not pair.notifiers["A"].test("night")["delivered"]
+    mail_to(pair, "a@x.org")
+    assert pair.run(6) == [] and not pair.notifiers["A"].alarms()
+
+
+@pytest.mark.parametrize("for_ever", [False, True])
+def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, for_ever: bool) -> None:
+    mail_to(pair, "a@x.org", "b@x.org")
+    pair.post.later, pair.alarms["A"] = ("b@x.org",), ["disk"]
+    pair.run(12)
+    pair.notifiers["A"]._memory = memory.Memory.load(str(pair.world.root / "A"))
+    pair.post.later, pair.post.refuses = (), "452 full" if for_ever else ""
+    for wait_s in (*PUT_OFF_S, 3600):
+        pair.clock.now += wait_s
+        pair.run(6)
+    assert pair.post.to == [("a@x.org", "b@x.org")] + [("b@x.org",)] * (len(PUT_OFF_S) if for_ever else 1)
+    assert bool(pair.notifiers["A"].alarms()) is for_ever
+
+
+def test_what_is_on_its_way_is_not_handed_over(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair.world.a.store.record("verify_differs", "critical", "x")
+    with monkeypatch.context() as slow:
+        slow.setattr(_Sent, "result", lambda _: None)
+        assert pair.run(9) == ["A: event verify_differs"]
+        pair.world.a.service.failover()
+        assert pair.run(15) == []
+    assert pair.run(15) == []
+
+
+def test_what_has_arrived_just_before_a_stop_is_not_kept(pair: Pair) -> None:
+    pair.alarms["A"] = ["disk"]
+    assert pair.run(6) == ["A: raised disk"]
+    pair.notifiers["A"].stop()
+    assert not memory.Memory.load(str(pair.world.root / "A")).voices["noc"].waiting
+
+
 def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
@@ -258,6 +311,7 @@ def test_which_events_are_told() -> None:
                 for at, (kind, severity) in enumerate(kinds)]  # fmt: skip
 
     told = events(rows(("active", "info"), ("settings", "info"), ("alarm_disk", "warning"), ("degraded", "critical"),
+                       ("was_replaced", "critical"), ("terms_used_up", "critical"),
                        ("both_active", "critical"), ("own_addresses_failed", "warning")), "A")  # fmt: skip
     assert [(one.key, one.severity) for one in told] == [
         ("active", "warning"), ("both_active", "critical"), ("own_addresses_failed", "warning"),

@@ -18,7 +18,7 @@ TOLD = ("active", "joined", "left", "replaced", "maintenance", "copy_done")
 COVERED = (
     "alarm_", "degraded", "data_stale", "hold", "wait", "conflict", "clone", "peer_lost", "settings_conflict",
     "apply_failed", "foreign_machine", "passive", "quarantined", "follow_failed", "stall", "late", "pairing_attempt",
-    "settings_pending", "settings_refused", "preflight",
+    "settings_pending", "settings_refused", "preflight", "was_replaced", "terms_used_up",
 )  # fmt: skip
 #: What another gateway may tell at once.
 MOST_TOLD = 200

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -64,6 +65,7 @@ class Notifier:
         self._lock = threading.RLock()
         self._memory = Memory.load(cluster.config.state_dir)
         self._sending: dict[str, Sending] = {}
+        self._matched: dict[str, Target] = {}
         self._events: list[News] = []
         self._recorded = -1
         self._taken: dict[str, None] = {}
@@ -91,6 +93,7 @@ class Notifier:
         with self._lock:
             self._match(targets)
             self._gather_results()
+            self._send_put_off(targets)
         if not targets:
             self._skip_events()
             return "nobody is to be told"
@@ -119,8 +122,11 @@ class Notifier:
             del voices[name]
             if name in self._sending:
                 self._sending.pop(name).end()
-        for name in targets:
-            voices.setdefault(name, Voice())
+        for name, target in targets.items():
+            voice = voices.setdefault(name, Voice())
+            if self._matched.get(name, target) != target:  # it may have been corrected: the next message shows
+                voice.flaw, voice.next_at = "", 0.0
+        self._matched = targets
 
     def _own_alarms(self, status: Json) -> dict[str, Alarm]:
         now, rows = boot_time_s(), list(status["alarms"])
@@ -154,7 +160,7 @@ class Notifier:
 
     def _speak(self, targets: dict[str, Target], own: dict[str, Alarm], status: Json, now: float) -> None:
         told, unseen = self._others_alarms(status, now)
-        heard, wall = {**told, **own}, datetime.now(UTC).isoformat(timespec="milliseconds")
+        heard, wall = {**told, **own}, _wall()
         grace = now - self._started_at < policy.GRACE_S
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
@@ -164,7 +170,7 @@ class Notifier:
             others = {ident: one for ident, one in heard.items() if one.key != f"notify_{name}"}
             voice.hear(others, now, wall, limits, unseen=unseen, gone=nodes - known, grace=grace)
             due = voice.due(now)
-            if due and name not in self._sending and len(self._sending) < MOST_SENDING:
+            if due and self._may_send(name):
                 self._begin(name, target, due, wall)
         self._events = []
 
@@ -174,6 +180,22 @@ class Notifier:
         if self._told is not None and self._told[1] == peer and now - self._told[0] < TOLD_LASTS_S:
             return self._told[2], set()
         return {}, {peer} if peer else set()
+
+    def _may_send(self, name: str) -> bool:
+        return name not in self._sending and len(self._sending) < MOST_SENDING
+
+    def _send_put_off(self, targets: dict[str, Target]) -> None:
+        """Try again for recipients who were put off; in either role, as the other gateway knows nothing of them."""
+        now = boot_time_s()
+        for name, target in targets.items():
+            voice = self._voices()[name]
+            due = next((one for one in voice.put_off if one.next_at <= now), None)
+            if due is None or voice.due(now) or not self._may_send(name):  # what nobody has yet goes first
+                continue
+            if recipients := tuple(one for one in due.recipients if one in target.recipients):
+                self._begin(name, replace(target, recipients=recipients), due.news, _wall())
+            else:
+                voice.put_off.remove(due)
 
     def _begin(self, name: str, target: Target, news: tuple[News, ...], wall: str) -> None:
         try:
@@ -186,17 +208,17 @@ class Notifier:
         return Message(self._cluster.config.node_name, heads.applied.settings.cluster_id, wall, news, dropped)
 
     def _gather_results(self) -> None:
-        now = boot_time_s()
         for name, sending in list(self._sending.items()):
             if (result := sending.result()) is None:
                 continue
             del self._sending[name]
             arrived, answer = result
-            if arrived:
-                self._voices()[name].delivered(sending.message.news, now)
-            else:
-                self._voices()[name].failed(answer, now)
+            _take_result(self._voices()[name], sending, arrived, answer)
+            self._memory.save()
+            if not arrived:
                 log.info("Notification target %s was not reached: %s", name, answer)
+            elif sending.flaw or sending.later:
+                log.info("Notification target %s was reached in part: %s", name, answer)
 
     # -- the passive one --------------------------------------------------------------------------------------
 
@@ -209,7 +231,8 @@ class Notifier:
         """Tell the active gateway what there is, and learn what it has told; False if it cannot be told."""
         now, alarms = boot_time_s(), list(own.values())
         with self._lock:
-            waiting = {name: voice.hand_over() for name, voice in self._voices().items()}
+            # What is on its way from here would be told twice.
+            waiting = {name: voice.hand_over() for name, voice in self._voices().items() if name not in self._sending}
             events, (handed_at, handed) = list(self._events), self._handed
         if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_EVERY_S:
             self._in_step_at = now
@@ -269,18 +292,22 @@ class Notifier:
         target = next((one for one in heads.applied.settings.notify if one.name == name), None)
         if target is None:
             raise RequestRefused(f"There is no notification target {name:.40}.", "Look at the list again.")
-        wall, gateway = datetime.now(UTC).isoformat(timespec="milliseconds"), self._cluster.config.node_name
+        wall, gateway = _wall(), self._cluster.config.node_name
         news = News("test", "test", "test", gateway, "info", "This is a test. Nothing is wrong.", at=wall).named()
         began = boot_time_s()
         try:
-            arrived, answer = self._send(target, self._message((news,), wall)).wait()
+            sending = self._send(target, self._message((news,), wall))
+            arrived, answer = sending.wait()
         except OSError as error:
             raise RequestRefused(f"The process that sends cannot be started: {error.strerror}.") from None
+        whole = arrived and not sending.flaw and not sending.later
         if arrived:
             with self._lock:  # it is reachable again: what waits need not wait any longer
                 if (voice := self._voices().get(name)) is not None:
                     voice.next_at = 0.0
-        return {"delivered": arrived, "answer": answer, "took_ms": round((boot_time_s() - began) * 1000),
+                    if whole:
+                        voice.flaw = ""
+        return {"delivered": whole, "answer": answer, "took_ms": round((boot_time_s() - began) * 1000),
                 "gateway": gateway}  # fmt: skip
 
     def status(self) -> list[Json]:
@@ -290,9 +317,9 @@ class Notifier:
             return [
                 {
                     "name": name,
-                    "waiting": len(voice.waiting),
+                    "waiting": len(voice.waiting) + sum(len(one.news) for one in voice.put_off),
                     "failures": voice.failures,
-                    "error": voice.error,
+                    "error": voice.error or voice.flaw,
                     "delivered_s": None if voice.delivered_at is None else round(now - voice.delivered_at, 1),
                     "next_s": max(0.0, round(voice.next_at - now, 1)) if voice.failures else None,
                     "speaks": self.speaks,
@@ -301,20 +328,45 @@ class Notifier:
             ]
 
     def alarms(self) -> list[tuple[str, str, str, str]]:
-        """Return which targets are not reached: key, severity, text, remedy."""
-        return [
-            (f"notify_{one['name']}", "warning", f"{one['name']} is not told of alarms: {one['error']}",
-             "Test it on the page Notifications.")
-            for one in self.status() if one["failures"] >= FAILURES_SHOWN
-        ]  # fmt: skip
+        """Return which targets are not reached, or only in part: key, severity, text, remedy."""
+        with self._lock:
+            return [
+                (f"notify_{name}", "warning",
+                 f"{name} is not told of alarms: {voice.error}" if voice.failures >= FAILURES_SHOWN
+                 else f"Alarms may not reach every recipient of {name}: {voice.flaw}",
+                 "Test it on the page Notifications.")
+                for name, voice in self._voices().items() if voice.failures >= FAILURES_SHOWN or voice.flaw
+            ]  # fmt: skip
 
     def stop(self) -> None:
         """End what is being sent; it is sent again by the next agent."""
         with self._lock:
+            self._gather_results()  # but not what has arrived since the last look
             for sending in self._sending.values():
                 sending.end()
             self._sending = {}
             self._memory.save()
+
+
+def _take_result(voice: Voice, sending: Sending, arrived: bool, answer: str) -> None:
+    now, news = boot_time_s(), sending.message.news
+    if again := next((one for one in voice.put_off if one.news == news), None):
+        voice.put_off.remove(again)
+        voice.flaw = sending.flaw or voice.flaw
+        if left := (sending.later if arrived else again.recipients):
+            voice.try_later(news, left, answer, now, again.attempts + 1)
+    elif not arrived:
+        voice.failed(answer, now)
+    else:
+        voice.delivered(news, now, _wall())
+        if sending.flaw or not sending.later:  # who is put off once more is not known to be reached
+            voice.flaw = sending.flaw
+        if sending.later:
+            voice.try_later(news, sending.later, answer, now)
+
+
+def _wall() -> str:
+    return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
 def limits_of(target: Target) -> Limits:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import repeat
 
 from flask_hsmx_cluster.notify import mail, webhook
-from flask_hsmx_cluster.notify.delivery import DeliveryFailed
+from flask_hsmx_cluster.notify.delivery import DeliveryFailed, PartlyDelivered
 from flask_hsmx_cluster.settings.notify import Target as Told
 from tests.unit.test_notify_delivery import MESSAGE
 
@@ -44,7 +44,7 @@ class Fuzzed(Target):
             for send, target in ((mail.send, _MAIL), (webhook.send, _HOOK)):
                 try:
                     told, taken = send(target, MESSAGE), True
-                except DeliveryFailed as error:
+                except (DeliveryFailed, PartlyDelivered) as error:
                     told = f"{error.message} {error.remedy}"
                 if len(told) > SHOWN_MOST:
                     raise Broken("an operator is shown an answer of any length")

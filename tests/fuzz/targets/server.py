@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import Any
@@ -42,6 +43,12 @@ class Connection:
 
     def __init__(self, answers: Iterator[bytes]) -> None:
         self._answers = answers
+        self._idle: socket.socket | None = None
+
+    def fileno(self) -> int:
+        """Return a socket that is connected to nothing: the kernel is asked what is still unsent."""
+        self._idle = self._idle or socket.socket(socket.AF_UNIX)
+        return self._idle.fileno()
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(_Stream(next(self._answers, b"")))
@@ -52,7 +59,10 @@ class Connection:
 
     def settimeout(self, _seconds: float) -> None: ...
 
-    def close(self) -> None: ...
+    def close(self) -> None:
+        if self._idle is not None:
+            self._idle.close()
+            self._idle = None
 
 
 def reached(connection: Connection) -> AbstractContextManager[object]:
