@@ -14,10 +14,13 @@ from cryptography import x509
 from cryptography.x509.oid import ExtensionOID, NameOID
 
 from ..errors import ClusterError
+from ..network.handshake import why_failed
 from .certificate import MOST_CHARACTERS, MOST_NAMES, Certificate
 
 #: Longest wait for one step of the conversation, s.
 STEP_S = 3.0
+#: OpenSSL's option for servers without RFC 5746; :mod:`ssl` names it from Python 3.12 on.
+_LEGACY_SERVER_CONNECT = 0x4
 
 
 #: What :mod:`cryptography` raises for content that it does not know.
@@ -38,7 +41,10 @@ def look(host: str, port: int) -> Certificate:
     where = f"{host} port {port}"
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.set_ciphers("ALL:@SECLEVEL=0")  # an old server is to be seen, too
+    # An old server is to be seen, too: nothing is sent to it.
+    context.set_ciphers("ALL:!aNULL:@SECLEVEL=0")
+    context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
+    context.options |= _LEGACY_SERVER_CONNECT
     try:
         with (
             socket.create_connection((host, port), STEP_S) as connection,
@@ -50,7 +56,7 @@ def look(host: str, port: int) -> Certificate:
     except TimeoutError:
         raise NotSeen(f"{where} does not answer in time") from None
     except ssl.SSLError as error:
-        raise NotSeen(f"{where} does not speak TLS ({error.reason or 'no answer'})") from None
+        raise NotSeen(f"{where} {why_failed(error)}") from None
     except OSError as error:
         raise NotSeen(f"{where} cannot be reached ({error.strerror or type(error).__name__})") from None
     if not content:

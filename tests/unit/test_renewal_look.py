@@ -19,6 +19,7 @@ from cryptography.x509.oid import NameOID
 
 from flask_hsmx_cluster.agent.renewal.look import look as by_process
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.notify import delivery
 from flask_hsmx_cluster.renewal.look import NotSeen, look, parse
 
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
@@ -81,6 +82,28 @@ def test_it_is_read_as_it_is_shown_even_if_it_has_expired(served: tuple[x509.Cer
         assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
         assert seen.names == ("wifi.example", "10.0.0.100") and seen.issuer == "CN=the common name"
         assert seen.not_after - seen.not_before == 86400 and seen.validity(START.timestamp() - 1) == "not_yet"
+
+
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1, ssl.TLSVersion.TLSv1_1])
+def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.TLSVersion, tmp_path: Path) -> None:
+    made, content = make()
+    (tmp_path / "server.pem").write_bytes(content)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.set_ciphers("ALL:@SECLEVEL=0")
+    context.minimum_version = context.maximum_version = version
+    context.load_cert_chain(tmp_path / "server.pem")
+    with answering(context) as port:
+        seen = look("127.0.0.1", port)
+        with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
+            delivery.tls(seen.fingerprint).wrap_socket(plain)
+    assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
+    assert "old version of TLS" in delivery.failure(refused.value, "it", port).message
+
+
+def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
+    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="speaks TLS, but"):
+        look("127.0.0.1", port)
 
 
 def test_without_alternative_names_it_is_for_its_common_name() -> None:
