@@ -18,6 +18,7 @@ from ..extension import agent_config
 from ..translate import gettext as _
 from ..words import cluster as words
 from .base import call, cluster, command, print_json, say
+from .times import Time
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
@@ -38,7 +39,7 @@ def _agent(context: click.Context) -> None:
         run_agent()
 
 
-@click.option("--within-s", type=int,
+@click.option("--within-s", type=Time("s"),
               help="How long the other gateway waits before it takes over: 5 to 60, 15 if not said otherwise.")
 def _restart(within_s: int | None, as_json: bool) -> None:
     """Restart the agent, after an upgrade for example; the virtual IPs stay where they are meanwhile."""

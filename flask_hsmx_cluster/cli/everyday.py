@@ -10,7 +10,7 @@ from contextlib import suppress
 import click
 
 from ..control import MAX_MAINTENANCE_S
-from ..editing import fields
+from ..editing import fields, times
 from ..errors import Finding, RequestRefused
 from ..extension import state
 from ..settings import model as settings
@@ -26,6 +26,7 @@ from .base import Json, Typed, call, checked, command, ends, print_finding, prin
 from .data import print_data
 from .files import print_files
 from .services import print_services
+from .times import Time
 
 # ---- forming ----
 
@@ -35,13 +36,13 @@ from .services import print_services
               type=Typed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
               help="Address that is always on the active gateway. Once or twice.")
 @ends
-@click.option("--heartbeat-ms", type=int, default=settings.HEARTBEAT_MS[1], show_default=True)
+@click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
 @click.option("--ping-pongs", type=int, default=settings.PING_PONGS[1], show_default=True,
               help="Unanswered probes on each path before a fail-over.")
-@click.option("--lease-s", type=int, default=settings.LEASE_S[1], show_default=True)
-@click.option("--boot-hold-s", type=int, default=settings.BOOT_HOLD_S[1], show_default=True)
-@click.option("--announce-refresh-s", type=int, default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
-@click.option("--stale-wait", type=Typed("SECONDS|never", fields.stale_wait), default=str(settings.STALE_WAIT_S[1]),
+@click.option("--lease-s", type=Time("s"), default=settings.LEASE_S[1], show_default=True)
+@click.option("--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True)
+@click.option("--announce-refresh-s", type=Time("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
+@click.option("--stale-wait", type=Typed("SECONDS|never", times.stale_wait), default=str(settings.STALE_WAIT_S[1]),
               show_default=True, help="How much longer a gateway that starts alone waits if its data may be older.")
 @click.option("--reference", "references", multiple=True,
               type=Typed("ADDRESS", lambda text: str(fields.reference(text))),
@@ -275,7 +276,8 @@ def take_over(by: str, yes: bool, as_json: bool) -> None:
 
 @command
 @click.argument("switch", type=click.Choice(["on", "off"]))
-@click.option("--duration-s", type=click.IntRange(60, MAX_MAINTENANCE_S), default=3600, show_default=True)
+@click.option("--duration-s", type=Time("s", click.IntRange(60, MAX_MAINTENANCE_S)), default=3600, show_default=True,
+              help=f"From 60 to {MAX_MAINTENANCE_S} s.")
 def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
     """Keep this gateway from taking over while somebody works on it."""
     answer = call("maintenance", on=True, duration_s=duration_s) if switch == "on" else call("maintenance", on=False)

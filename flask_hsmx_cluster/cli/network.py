@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
-from typing import IO
+from typing import IO, TypeVar
 
 import click
 
+from ..editing import alias_import, alias_list, spelling
 from ..editing import interfaces as interface_table
 from ..editing import networks as network_lists
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..settings.networks import ADVERTISE
 from ..translate import gettext as _
+from ..translate import ngettext
 from ..words import advertising
-from .base import Json, call, cluster, command, in_force, print_json, propose, save, say
+from ..words.cluster import unprobed
+from .base import Json, call, cluster, command, in_force, print_finding, print_json, propose, save, say
+
+T = TypeVar("T")
+#: Begins a line of the list that goes on with the entry above it.
+_BELOW = " " * 9
 
 
 @cluster.group("network")
@@ -23,6 +31,8 @@ def network() -> None:
 
 
 _network_command = partial(command, group=network)
+#: A shell splits ``10.0.0.7 255.255.255.0``: the arguments are put together again.
+_more = click.argument("more", nargs=-1, metavar="")
 
 
 @_network_command
@@ -34,14 +44,12 @@ def _list(text: str, as_json: bool) -> None:
         return print_json({"entries": [vars(one) for one in found]})
     advertises = any(one.advertise for one in found)
     sent = {one["port"]: one for one in call("status")["router_advertisements"]} if advertises else {}
-    titles = {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}
     for one in found:
-        words = _("via %(router)s", router=one.words) if one.key == "routes" else one.words
-        say(f"{titles[one.key]:8} {one.address:28} {one.port:15} {words}".rstrip())
+        _print_entry(one)
         if one.advertise:
             state = advertising.state(sent.get(one.port))
             kind = advertising.kind(one.advertise)
-            say("         " + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
+            say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
     if not found:
         say(_("There is none."))
     return None
@@ -49,13 +57,17 @@ def _list(text: str, as_json: bool) -> None:
 
 @_network_command
 @click.argument("address", metavar="ADDRESS/PREFIX")
-@click.argument("port")
+@click.argument("port", default="", metavar="PORT")
+@_more
 @click.option("--name", default="", help="What people call it.")
 @click.option("--advertise", type=click.Choice(ADVERTISE[1:]), help="Send router advertisements (IPv6).")
 @click.option("--dns", default="", metavar="ADDRESS", help="DNS server that they tell.")
-def add(address: str, port: str, name: str, advertise: str | None, dns: str, as_json: bool) -> None:
+def add(
+    address: str, port: str, more: tuple[str, ...], name: str, advertise: str | None, dns: str, as_json: bool
+) -> None:
     """Add a subscriber network: the gateway's ADDRESS in it, and the PORT, alike on both gateways."""
-    row = _typed("networks.address", lambda: network_lists.network(address, port, name, advertise or "", dns))
+    address, port = _address_and_port(address, port, *more)
+    row = _typed("networks.address", lambda: network_lists.network(address, port, name, advertise or "", dns, _ports()))
     _save(lambda settings: network_lists.added(settings, "networks", [row]), as_json)
 
 
@@ -76,41 +88,70 @@ def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
 
 @_network_command
 @click.argument("address", metavar="ADDRESS[/PREFIX]")
-@click.argument("port")
+@click.argument("port", default="", metavar="PORT")
+@_more
 @click.option("--note", default="", help="What it is for.")
-def add_alias(address: str, port: str, note: str, as_json: bool) -> None:
-    """Add an IP alias: one more ADDRESS of the active gateway, on PORT."""
-    row = _typed("aliases.address", lambda: network_lists.alias(address, port, note))
-    _save(lambda settings: network_lists.added(settings, "aliases", [row]), as_json)
+def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json: bool) -> None:
+    """Add an IP alias: one more ADDRESS of the active gateway, or a range such as 10.0.0.7-9, on PORT."""
+    address, port = _address_and_port(address, port, *more)
+    rows = _typed("aliases.address", lambda: network_lists.aliases(spelling.read(address), port, note, _ports()))
+    _save(lambda settings: network_lists.added(settings, "aliases", rows), as_json)
 
 
 @_network_command
-@click.argument("file", type=click.File(encoding="utf-8"))
+@click.argument("file", type=click.File("rb"))
 @click.option("--port", default="", help="Port of the lines that name none.")
-def import_aliases(file: IO[str], port: str, as_json: bool) -> None:
-    """Add many IP aliases from FILE (- for the input): a line is ADDRESS[/PREFIX][@PORT] and a note."""
-    try:
-        text = file.read(network_lists.MAX_LIST + 1)
-    except (UnicodeDecodeError, OSError):
-        raise RequestRefused(_("The file cannot be read as text in UTF-8."), _("Is it another file?")) from None
-    rows = network_lists.aliases(text, port)
-    _save(lambda settings: network_lists.added(settings, "aliases", rows), as_json)
+@click.option("--dry-run", is_flag=True, help="Say what would be added, and change nothing.")
+def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> None:
+    """Add many IP aliases from FILE (- for the input).
+
+    A line is ADDRESS[-LAST][/PREFIX][@PORT] and a note; a netmask will do for the prefix. Or FILE is a table (CSV)
+    whose header names its columns: address, netmask, port, note.
+    """
+    answer = alias_import.add(call, _text(file), port, dry_run)
+    if as_json:
+        return print_json(answer)
+    if dry_run:
+        say(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
+        for one in network_lists.entries(answer):
+            _print_entry(one)
+    else:
+        say(_("Saved as revision %(n)s.", n=answer["revision"]))
+        say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
+        if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
+            say(_("The other gateway is not reachable: it gets this as soon as it is."))
+        if answer["unprobed"]:
+            say(unprobed(answer["unprobed"]))
+    for text in answer["left_out"]:
+        say(f"  ! {text}", err=True)
+    for finding in answer["findings"]:
+        print_finding(Finding(**finding), err=True)
+    return None
 
 
 @_network_command
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
+@_more
 @click.option("--port", default="", help="Port of the router's network, if it is not clear.")
-def add_route(destination: str, via: str, port: str, as_json: bool) -> None:
+def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_json: bool) -> None:
     """Add a route to a network behind a ROUTER in one of the shared networks."""
-    row = _typed("routes.destination", lambda: network_lists.route(destination, via, port))
+    words = [destination, via, *more]
+    target, router = " ".join(words[:-1]).removesuffix(" via"), words[-1]
+    row = _typed("routes.destination", lambda: network_lists.route(target, router, port, _ports()))
     _save(lambda settings: network_lists.added(settings, "routes", [row]), as_json)
 
 
 @_network_command
 @click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
 def remove(names: tuple[str, ...], as_json: bool) -> None:
-    """Remove networks and aliases by their addresses, routes by their networks."""
+    """Remove networks and aliases by their addresses, routes by their networks.
+
+    Whole lines of `network list` will do; - reads them from the input.
+    """
+    if names == ("-",):
+        names = tuple(line for line in _text(sys.stdin.buffer).splitlines()
+                      if not line.startswith(_BELOW) or spelling.address_in(spelling.tidy(line).partition(" ")[0]))
     _save(lambda settings: network_lists.removed(settings, names), as_json)
 
 
@@ -147,6 +188,7 @@ def set_interface(
         names = ", ".join(one["name"] for one in held["settings"]["nodes"])
         raise ChecksFailed([Finding("malformed", _("No gateway is called %(name)s.", name=gateway),
                                     _("Name one of these: %(names)s.", names=names))])
+    port = spelling.port(port, _ports())
     wanted = interface_table.with_addresses(held["settings"], port, {node_id: read["addresses"]}, apart)
     save(held, wanted, as_json)
 
@@ -184,7 +226,34 @@ def _peer_ports() -> tuple[list[Json] | None, ClusterError | None]:
         return None, error
 
 
-def _typed(field: str, read: Callable[[], Json]) -> Json:
+def _print_entry(one: network_lists.Entry) -> None:
+    say(f"{network_lists.kind(one.key):8} {one.address:28} {one.port:15} {one.remark}".rstrip())
+
+
+def _ports() -> set[str]:
+    return {one["name"] for one in call("ports")["ports"]}
+
+
+def _address_and_port(*arguments: str) -> tuple[str, str]:
+    """Return what belongs to the address, and the port unless that stands behind an ``@``."""
+    *before, last = [word for word in arguments if word] or [""]
+    text = " ".join([*before, last])
+    try:
+        if spelling.read(text).port:
+            return text, ""
+    except ValueError:
+        return (" ".join(before), last) if before else (last, "")
+    raise click.UsageError(_("Missing argument 'PORT'."))
+
+
+def _text(file: IO[bytes]) -> str:
+    try:
+        return alias_list.decoded(file.read(alias_list.MAX_FILE + 1))
+    except OSError as error:
+        raise RequestRefused(_("The file cannot be read: %(why)s.", why=error), _("Is it another file?")) from None
+
+
+def _typed(field: str, read: Callable[[], T]) -> T:
     try:
         return read()
     except ValueError as error:

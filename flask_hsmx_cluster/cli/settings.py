@@ -6,16 +6,12 @@ import copy
 
 import click
 
-from ..editing import fields
+from ..editing import fields, spelling, times
 from ..errors import ChecksFailed, Finding
 from ..translate import gettext as _
 from ..words import cluster as words
 from ..words import preference
 from .base import Json, call, command, in_force, print_json, save, say
-
-NUMBERS = (
-    "heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s", "preferred_delay_min",
-)  # fmt: skip
 
 
 @command
@@ -23,7 +19,8 @@ NUMBERS = (
               help="heartbeat_ms, ping_pongs, lease_s, boot_hold_s, announce_refresh_s, "
                    "stale_wait_s (or never), preferred (a gateway's name, or none), preferred_delay_min, references, "
                    "virtual_ip.1, "
-                   "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated.")
+                   "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
+                   "A time may have its unit: 200ms.")
 @click.option("--keep", type=click.Choice(["mine", "theirs"]),
               help="Where both gateways were changed while apart: keep what was entered on this one, or on the other.")
 def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
@@ -40,6 +37,9 @@ def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
         wanted = copy.deepcopy(held["settings"])
         for edit in edits:
             apply_edit(wanted, edit)
+        ports = {one["name"] for one in call("ports")["ports"]}
+        for virtual_ip in wanted["virtual_ips"]:
+            virtual_ip["port"] = spelling.port(virtual_ip["port"], ports)
         return save(held, wanted, as_json)
     held = call("settings")
     if as_json:
@@ -75,14 +75,14 @@ def apply_edit(wanted: Json, edit: str) -> None:
     try:
         if not equals:
             raise ValueError(_("Write KEY=VALUE."))
-        if key in NUMBERS:
-            wanted["advanced"][key] = int(value)
+        if key in times.UNITS:
+            wanted["advanced"][key] = times.read(value, times.UNITS[key])
         elif key == "stale_wait_s":
-            wanted["advanced"][key] = fields.stale_wait(value)
+            wanted["advanced"][key] = times.stale_wait(value)
         elif key == "preferred":
             wanted["advanced"][key] = "" if value == "none" else _node_id(wanted, value)
         elif key == "references":
-            wanted["advanced"][key] = [str(fields.reference(item)) for item in value.replace(",", " ").split()]
+            wanted["advanced"][key] = fields.references(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
             kept = wanted["virtual_ips"]
             kept[int(part) - 1: int(part)] = [fields.virtual_ip(value)] if value else []

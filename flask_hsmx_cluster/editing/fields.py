@@ -1,96 +1,117 @@
-"""What a person may type: addresses and numbers of the settings, read with errors in plain words.
+"""What a field or an option takes: an address with or without prefix length and port, a network, a few addresses.
 
-What an address may be is decided in ``rules``; here it is read from text.
+``spelling`` reads the text, ``rules`` decides what an address may be. Every :class:`ValueError` says in words what is
+wrong.
 """
 
 from __future__ import annotations
 
-from ipaddress import ip_address, ip_interface
+from collections.abc import Callable
 from typing import Any
 
 from ..settings.addressing import address_fault
-from ..settings.model import Address, Interface
+from ..settings.model import MAX_REFERENCES, Address, Interface
+from ..settings.networks import AnyNetwork
 from ..translate import gettext as _
+from . import spelling
 
-#: Longest text that is an address, characters.
+#: Longest text that says where the other gateway is, characters.
 ADDRESS_MAX = 64
 
 
-def interface(text: str) -> Interface:
-    """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
-
-    :raises ValueError: says in words what is wrong.
-    """
-    text = text.strip()
-    if len(text) > ADDRESS_MAX or "%" in text:
-        raise ValueError(_("This is not an IP address."))
-    host, slash, prefix = text.partition("/")
-    address = _bare(host)
-    if not slash:
-        raise ValueError(_("Add the prefix length, for example %(example)s.",
-                           example=f"{address}/{24 if address.version == 4 else 64}"))
-    if not (prefix.isascii() and prefix.isdigit() and int(prefix[:4]) <= address.max_prefixlen):
-        raise ValueError(_("The prefix length after the slash is a number from 1 to %(most)s.",
-                           most=address.max_prefixlen))
-    found = ip_interface(f"{address}/{int(prefix)}")
-    _refuse_faulty(found)
+def hosts(written: spelling.Written) -> list[Interface]:
+    """Return the addresses that were written, if a gateway can have each."""
+    found = written.each()
+    for one in found:
+        if fault := address_fault(one):
+            raise ValueError(f"{one.ip} {fault}.")
     return found
 
 
+def with_prefix(written: spelling.Written) -> Interface:
+    """Return one address, whose prefix length must have been written."""
+    if written.prefix is None:
+        raise ValueError(_("Add the prefix length, for example %(example)s.",
+                           example=f"{written.first}/{24 if written.first.version == 4 else 64}"))
+    return hosts(written)[0]
+
+
+def interface(text: str, port: str = "") -> Interface:
+    """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
+
+    :param port: the one chosen beside it, which the text may repeat.
+    """
+    return with_prefix(_on(port, text))
+
+
 def reference(text: str) -> Address:
-    """Read an address without prefix length.
-
-    :raises ValueError: says in words what is wrong.
-    """
-    text = text.strip()
-    if len(text) > ADDRESS_MAX or "%" in text:
-        raise ValueError(_("This is not an IP address."))
-    address = _bare(text)
-    _refuse_faulty(ip_interface(address))
-    return address
+    """Read an address without prefix length."""
+    written = _on("", text)
+    if written.prefix is not None:
+        raise ValueError(_("Write the address alone here: %(address)s.", address=written.first))
+    return hosts(written)[0].ip
 
 
-def stale_wait(text: str) -> int | None:
-    """Read how long a gateway with older data waits: seconds, or ``never`` if it is not to serve by itself at all.
+def network(text: str) -> AnyNetwork:
+    """Read a network, such as ``10.77.0.0/16``."""
+    why, example = "", "10.77.0.0/16"
+    try:
+        written = _on("", text)
+    except ValueError as error:
+        why = f"{error} "
+    else:
+        if written.prefix is not None:
+            found = written.each()[0].network
+            if found.network_address == written.first:
+                return found
+            example = str(found)
+    raise ValueError(why + _("Write the network with its prefix length, for example %(example)s.", example=example))
 
-    :raises ValueError: says in words what is wrong.
-    """
-    text = text.strip()
-    if text == "never":
-        return None
-    if not (text.isascii() and text.isdigit() and len(text) < 9):
-        raise ValueError(_("Enter a number of seconds, or never."))
-    return int(text)
+
+def several(text: str, read: Callable[[str], object], most: int) -> list[str]:
+    """Read a few addresses that commas, semicolons, blanks or line ends separate."""
+    too_many = ValueError(_("At most %(n)s addresses.", n=most))
+    if len(text.strip()) > most * spelling.LONGEST:
+        raise too_many
+    rest = spelling.tidy(text).lstrip(" ,;")
+    found: list[str] = []
+    while rest:
+        if len(found) == most:
+            raise too_many
+        try:
+            _written, after = spelling.take(rest)
+            found.append(str(read(rest.removesuffix(after))))
+        except ValueError as error:
+            raise ValueError(f"{rest.replace(',', ' ').split()[0][:40]}: {error}") from None
+        rest = after
+    return found
+
+
+def references(text: str) -> list[str]:
+    """Read the addresses that a healthy gateway can reach."""
+    return several(text, reference, MAX_REFERENCES)
 
 
 def end(text: str) -> dict[str, Any]:
-    """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end.
-
-    :raises ValueError: says in words what is wrong.
-    """
-    address, at, port = text.strip().rpartition("@")
-    if not at or not port:
+    """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end."""
+    if not text.partition("@")[2].strip():
         raise ValueError(_("Write ADDRESS/PREFIX@PORT, for example 192.168.254.1/30@sync0."))
-    return {"port": port, "address": str(interface(address))}
+    written = spelling.single(text)
+    return {"port": written.port, "address": str(with_prefix(written))}
 
 
 def virtual_ip(text: str) -> dict[str, Any]:
-    """Read a virtual IP, such as ``10.0.0.100/24@lan0``, with ``,off-subnet`` and ``,virtual-mac`` if wanted.
-
-    :raises ValueError: says in words what is wrong.
-    """
-    where, *ticks = (part.strip() for part in text.split(","))
-    if unknown := set(ticks) - {"off-subnet", "virtual-mac"}:
+    """Read a virtual IP, such as ``10.0.0.100/24@lan0``, with ``,off-subnet`` and ``,virtual-mac`` if wanted."""
+    where, *options = text.split(",")
+    ticks = {spelling.tidy(option).lower() for option in options}
+    if unknown := ticks - {"off-subnet", "virtual-mac"}:
         raise ValueError(_("There is no option %(name)s; there are off-subnet and virtual-mac.", name=min(unknown)))
     return {**end(where), "off_subnet": "off-subnet" in ticks, "virtual_mac": "virtual-mac" in ticks}
 
 
 def peer(text: str) -> str:
-    """Read where the other gateway's pages are: an address, with a TCP port if it is not the usual one.
-
-    :raises ValueError: says in words what is wrong.
-    """
-    text = text.strip()
+    """Read where the other gateway's pages are: an address, with a TCP port if it is not the usual one."""
+    text = spelling.tidy(text)
     if len(text) > ADDRESS_MAX:
         raise ValueError(_("This is not an IP address."))
     if text.startswith("["):
@@ -108,13 +129,9 @@ def peer(text: str) -> str:
     return f"[{address}]:{int(port)}" if address.version == 6 else f"{address}:{int(port)}"
 
 
-def _bare(text: str) -> Address:
-    try:
-        return ip_address(text.strip())
-    except ValueError:
-        raise ValueError(_("This is not an IP address.")) from None
-
-
-def _refuse_faulty(found: Interface) -> None:
-    if fault := address_fault(found):
-        raise ValueError(f"{found.ip} {fault}.")
+def _on(port: str, text: str) -> spelling.Written:
+    """Read one address where its ``@port`` would be lost unless it is this one."""
+    written = spelling.single(text)
+    if spelling.port_of(written, port) and not port:
+        raise ValueError(_("No port is written here. Leave out @%(port)s.", port=written.port))
+    return written

@@ -90,20 +90,11 @@ def _enterable(port: Port) -> tuple[str, ...]:
 
 
 def addresses(text: str) -> list[str]:
-    """Read addresses with prefix lengths from a text in which commas, spaces or line ends separate them.
+    """Read addresses with prefix lengths from a text in which commas, semicolons, blanks or line ends separate them.
 
     :raises ValueError: says in words what is wrong.
     """
-    items = text.replace(",", " ").split()
-    if len(items) > interfaces.MAX_ADDRESSES:
-        raise ValueError(_("At most %(n)s addresses.", n=interfaces.MAX_ADDRESSES))
-    found = []
-    for item in items:
-        try:
-            found.append(str(fields.interface(item)))
-        except ValueError as error:
-            raise ValueError(f"{item[:40]}: {error}" if len(items) > 1 else str(error)) from None
-    return found
+    return fields.several(text, fields.interface, interfaces.MAX_ADDRESSES)
 
 
 def cables(settings: Json, node_id: str) -> list[str]:

@@ -1,33 +1,28 @@
-"""What a person does to networks, aliases and routes: look through them, add some, paste many, remove some.
+"""What a person does to networks, aliases and routes: look through them, add some, remove some.
 
 Pure: settings in their dict form go in, changed ones come out. The page and the command line share it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import ip_interface, ip_network
 from typing import Any
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import networks as shared_networks
 from ..settings import notify, pppoe
+from ..settings.addressing import PORT_NAME
 from ..translate import gettext as _
-from ..translate import ngettext
-from . import fields
+from . import fields, spelling
 
 Json = dict[str, Any]
 
-#: Longest pasted list, characters.
-MAX_LIST = 256 * 1024
 _MOST = {
     "networks": shared_networks.MAX_NETWORKS,
     "aliases": shared_networks.MAX_ALIASES,
     "routes": shared_networks.MAX_ROUTES,
 }
-#: Mistakes of a list that are told.
-TOLD = 10
 
 
 @dataclass(frozen=True)
@@ -48,6 +43,16 @@ class Entry:
     advertise: str = ""
     dns: str = ""
 
+    @property
+    def remark(self) -> str:
+        """What is printed after its port."""
+        return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
+
+
+def kind(key: str) -> str:
+    """Return the word with which the command line begins an entry."""
+    return {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}[key]
+
 
 def entries(settings: Json, text: str = "") -> list[Entry]:
     """Return all of them, in the order of the settings, or those in which a text occurs."""
@@ -60,7 +65,7 @@ def entries(settings: Json, text: str = "") -> list[Entry]:
         *(Entry("routes", one["destination"], one["destination"], one.get("port") or "", one["via"])
           for one in settings.get("routes", [])),
     ]
-    wanted = text.strip().lower()
+    wanted = spelling.tidy(text).lower()
     return [
         one for one in found if wanted in f"{one.address}\n{one.port}\n{one.words}".lower()
     ] if wanted else found
@@ -71,13 +76,17 @@ def kept(settings: Json) -> Json:
     return {key: settings[key] for key in (*shared_networks.KEYS, pppoe.KEY, notify.KEY) if key in settings}
 
 
-def network(address: str, port: str, name: str = "", advertise: str = "", dns: str = "") -> Json:
+def network(
+    address: str, port: str, name: str = "", advertise: str = "", dns: str = "", ports: Collection[str] = ()
+) -> Json:
     """Return a network of what was typed.
 
+    :param ports: the names of this gateway's ports.
     :raises ValueError: says in words what is wrong.
     """
+    written = spelling.single(address)
     return {
-        "address": str(fields.interface(address)), "port": _port(port), "name": _words(name),
+        "address": str(fields.with_prefix(written)), "port": _port(written, port, ports), "name": _words(name),
         **_advertised(advertise, dns),
     }
 
@@ -85,10 +94,10 @@ def network(address: str, port: str, name: str = "", advertise: str = "", dns: s
 def with_advertisements(settings: Json, name: str, advertise: str, dns: str = "") -> Json:
     """Return settings in which a network has other router advertisements.
 
-    :param name: the gateway's address in it, without prefix length.
+    :param name: the gateway's address in it.
     :raises ValueError: says in words what is wrong.
     """
-    wanted = name.strip()
+    wanted = str(spelling.single(name).first)
     rows = settings.get("networks", [])
     if wanted not in {_host(one["address"]) for one in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
@@ -99,64 +108,22 @@ def with_advertisements(settings: Json, name: str, advertise: str, dns: str = ""
     ]}
 
 
-def alias(address: str, port: str, note: str = "") -> Json:
-    """Return an alias of what was typed; without a prefix length it is a single address.
+def aliases(written: spelling.Written, port: str, note: str = "", ports: Collection[str] = ()) -> list[Json]:
+    """Return an alias for each address that was written; without a prefix length each is a single address.
 
     :raises ValueError: says in words what is wrong.
     """
-    if "/" in address:
-        return {"address": str(fields.interface(address)), "port": _port(port), "note": _words(note)}
-    return {"address": str(ip_interface(fields.reference(address))), "port": _port(port), "note": _words(note)}
+    hosts, port, note = fields.hosts(written), _port(written, port, ports), _words(note)
+    return [{"address": str(one), "port": port, "note": note} for one in hosts]
 
 
-def route(destination: str, via: str, port: str = "") -> Json:
+def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> Json:
     """Return a route of what was typed.
 
     :raises ValueError: says in words what is wrong.
     """
-    text = destination.strip()
-    try:
-        if len(text) > fields.ADDRESS_MAX or "%" in text or "/" not in text:
-            raise ValueError
-        target = ip_network(text)
-    except ValueError:
-        raise ValueError(
-            _("Write the network with its prefix length, for example %(example)s.", example="10.77.0.0/16")
-        ) from None
-    return {"destination": str(target), "via": str(fields.reference(via)), "port": _port(port) if port else None}
-
-
-def aliases(text: str, port: str = "") -> list[Json]:
-    """Return the aliases of a pasted list: on each line an address, ``@port`` if it is another one, and a note.
-
-    Empty lines and those that begin with ``#`` are left out.
-
-    :param port: of lines that name none.
-    :raises ChecksFailed: names the lines that are wrong.
-    """
-    if len(text) > MAX_LIST:
-        raise ChecksFailed([Finding("malformed", _("The list is too long."), _("Paste it in parts."), "lines")])
-    found, wrong = [], []
-    for number, line in enumerate(text.splitlines(), 1):
-        where, _space, note = line.strip().partition(" ")
-        if not where or where.startswith("#"):
-            continue
-        address, at, own_port = where.partition("@")
-        try:
-            found.append(alias(address, own_port if at else port, note))
-        except ValueError as error:
-            wrong.append(Finding(
-                "malformed", _("Line %(n)s, %(line)s: %(why)s", n=number, line=where[:40], why=error),
-                _("Correct the line, or begin it with #."), "lines"))
-    if len(wrong) > TOLD:
-        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - TOLD)
-        wrong[TOLD:] = [Finding("malformed", more, _("Correct the first ones, and look again."), "lines")]
-    if not wrong and not found:
-        wrong = [Finding("malformed", _("There is no address in the list."),
-                         _("Write one address on each line."), "lines")]
-    if wrong:
-        raise ChecksFailed(wrong)
-    return found
+    return {"destination": str(fields.network(destination)), "via": str(fields.reference(via)),
+            "port": spelling.port(port, ports) or None}
 
 
 def named(settings: Json, key: str, name: str) -> Entry:
@@ -167,8 +134,7 @@ def named(settings: Json, key: str, name: str) -> Entry:
     """
     found = next((one for one in entries(settings) if one.key == key and one.name == name), None)
     if found is None:
-        raise RequestRefused(
-            _("There is no network, alias or route %(name)s.", name=name[:60]), _("Look at the list again."))
+        raise _missing(name)
     return found
 
 
@@ -193,22 +159,60 @@ def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
 
 
 def removed(settings: Json, names: Sequence[str]) -> Json:
-    """Return settings without what has these names (see :class:`Entry`).
+    """Return settings without some entries.
 
+    :param names: addresses, ranges, or lines of ``network list``, whole or as a shell splits them.
     :raises RequestRefused: one of them is not there.
     """
-    wanted = {name.strip() for name in names}
-    known = {one.name for one in entries(settings)}
-    if unknown := wanted - known:
-        raise RequestRefused(
-            _("There is no network, alias or route %(name)s.", name=min(unknown)[:60]), _("Look at the list again."))
-    rest: Json = {**settings}
-    for key in (key for key in shared_networks.KEYS if key in settings):
-        rest[key] = [
-            one for one in settings[key]
-            if (one["destination"] if key == "routes" else _host(one["address"])) not in wanted
-        ]
-    return rest
+    by_host: dict[str, list[Entry]] = {}
+    for one in entries(settings):
+        by_host.setdefault(_host(one.address), []).append(one)
+    text = spelling.tidy(" ".join(names))
+    if not text:
+        raise RequestRefused(_("Nothing is named."), _("Name the addresses to remove."))
+    gone: set[tuple[str, str]] = set()
+    count, most = 0, sum(_MOST.values())
+    while text:
+        try:
+            found, text = _take_entries(text, by_host)
+        except ValueError as error:
+            raise _missing(text.partition(" ")[0], str(error)) from None
+        if (count := count + len(found)) > most:
+            raise RequestRefused(_("More than %(n)s entries are named.", n=most), _("Name each once."))
+        gone |= {(one.key, one.address) for one in found}
+    return {**settings, **{
+        key: [one for one in settings[key] if (key, one["destination" if key == "routes" else "address"]) not in gone]
+        for key in shared_networks.KEYS if key in settings
+    }}
+
+
+def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
+    """Return the entries that a text names first, and the rest of it."""
+    key = next((key for key in shared_networks.KEYS if text.startswith(f"{kind(key)} ")), "")
+    text = _after(kind(key), text) if key else text
+    written, rest = spelling.take(text)
+    found = []
+    for address in written.each():
+        name = str(address.ip if written.prefix is None else address)
+        fitting = [one for one in by_host.get(str(address.ip), []) if name in (one.name, one.address)
+                   and key in ("", one.key) and written.port.lower() in ("", one.port.lower())]
+        if not fitting:
+            raise _missing(f"{name}@{written.port}" if written.port else name)
+        # A route to one host and an alias can be printed alike; only the route has no shorter name.
+        found.append(next((one for one in fitting if one.name == name), fitting[0]))
+    last = found[-1]
+    after_port = _after(last.port, rest)
+    # Without the port before it, an address is the next one to remove, even if the note reads the same.
+    return found, _after(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
+
+
+def _after(words: str, text: str) -> str:
+    return f"{text} ".removeprefix(f"{spelling.tidy(words)} ").strip()
+
+
+def _missing(name: str, why: str = "") -> RequestRefused:
+    return RequestRefused(f"{_('There is no network, alias or route %(name)s.', name=name[:60])} {why}".strip(),
+                          _("Look at the list again."))
 
 
 def _advertised(advertise: str, dns: str) -> Json:
@@ -224,15 +228,20 @@ def _host(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _port(text: str) -> str:
-    text = text.strip()
-    if not text:
+def _port(written: spelling.Written, beside: str, ports: Collection[str]) -> str:
+    if not (name := spelling.port_of(written, beside, ports)):
         raise ValueError(_("Choose a port."))
-    return text
+    if not PORT_NAME.fullmatch(name):
+        raise ValueError(_("%(address)s is on no network port: none can be called “%(port)s”.",
+                           address=written.first, port=name[:40]))
+    return name
 
 
 def _words(text: str) -> str:
-    text = " ".join(text.split())
-    if len(text) > shared_networks.MAX_WORDS or not text.isprintable():
-        raise ValueError(_("At most %(n)s characters that can be printed.", n=shared_networks.MAX_WORDS))
+    text = spelling.tidy(text)
+    if len(text) > shared_networks.MAX_WORDS:
+        raise ValueError(_("At most %(n)s characters in a name or note.", n=shared_networks.MAX_WORDS))
+    if odd := next((sign for sign in text if not sign.isprintable()), ""):
+        raise ValueError(_("Remove the character U+%(code)04X from the name or note: it cannot be printed.",
+                           code=ord(odd)))
     return text

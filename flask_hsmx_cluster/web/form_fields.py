@@ -8,9 +8,9 @@ from typing import Any
 from markupsafe import Markup
 from wtforms import Field, Form, IntegerField, StringField
 from wtforms.validators import StopValidation, ValidationError
-from wtforms.widgets import html_params
+from wtforms.widgets import TextInput, html_params
 
-from ..editing import fields
+from ..editing import fields, times
 from ..settings import model as settings
 from ..translate import gettext as _
 
@@ -24,11 +24,6 @@ def clean(text: str | None) -> str:
     return (text or "").strip()[:ECHO_MAX]
 
 
-def reference_list(text: str | None) -> list[str]:
-    """Return the addresses in a text in which commas, spaces or line ends separate them."""
-    return (text or "")[:1024].replace(",", " ").split()
-
-
 def port_label(port: Mapping[str, Any]) -> str:
     """Return a port as it is offered: its name, its addresses, and what is missing."""
     own = ", ".join(port["addresses"]) or _("no address")
@@ -36,11 +31,11 @@ def port_label(port: Mapping[str, Any]) -> str:
 
 
 class AddressText:
-    """Checks one address with its prefix length."""
+    """Checks one address with its prefix length, beside a port."""
 
     def __call__(self, form: Form, field: Field) -> None:
         try:
-            fields.interface(field.data)
+            fields.interface(field.data, form["port"].data)
         except ValueError as error:
             raise StopValidation(str(error)) from None
 
@@ -49,14 +44,10 @@ class ReferenceList:
     """Checks a few addresses without prefix length."""
 
     def __call__(self, form: Form, field: Field) -> None:
-        items = reference_list(field.data)
-        if len(items) > settings.MAX_REFERENCES:
-            raise StopValidation(_("At most %(n)s addresses.", n=settings.MAX_REFERENCES))
-        for item in items:
-            try:
-                fields.reference(item)
-            except ValueError as error:
-                raise StopValidation(f"{item[:40]}: {error}") from None
+        try:
+            fields.references(field.data or "")
+        except ValueError as error:
+            raise StopValidation(str(error)) from None
 
 
 class PeerAddress:
@@ -75,7 +66,7 @@ class StaleWait:
     def __call__(self, form: Form, field: ChoiceField) -> None:
         low, _default, high = settings.STALE_WAIT_S
         try:
-            value = fields.stale_wait(field.data or "")
+            value = times.stale_wait(field.data or "")
         except ValueError as error:
             raise StopValidation(str(error)) from None
         if value is not None and not low <= value <= high:
@@ -91,13 +82,30 @@ class Within:
 
     def __call__(self, form: Form, field: Field) -> None:
         if field.data is None or not self.low <= field.data <= self.high:
-            field.errors = []  # one message is enough, whatever the field itself has found
+            if not isinstance(field, TimeField):
+                field.errors = []  # WTForms' own message adds nothing
             raise StopValidation(_("A whole number from %(low)s to %(high)s.", low=self.low, high=self.high))
 
 
-def number(bounds: tuple[int, int, int]) -> IntegerField:
+class TimeField(IntegerField):
+    """A whole number of a unit, which may be typed with any unit."""
+
+    widget = TextInput()  # a browser lets no letters into a field for numbers
+
+    def __init__(self, unit: str, **options: Any) -> None:
+        super().__init__(**options)
+        self.unit = unit
+
+    def process_formdata(self, valuelist: list[str]) -> None:
+        if valuelist:
+            self.data = None  # not the default, if it cannot be read
+            self.data = times.read(valuelist[0], self.unit)
+
+
+def number(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
     low, default, high = bounds
-    return IntegerField(default=default, validators=[Within(low, high)])
+    options = {"default": default, "validators": [Within(low, high)]}
+    return TimeField(unit, **options) if unit else IntegerField(**options)
 
 
 class _Select:

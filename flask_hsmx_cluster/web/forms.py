@@ -21,7 +21,7 @@ from wtforms import (
 )
 from wtforms.validators import AnyOf, InputRequired, Length, Optional, StopValidation
 
-from ..editing import fields
+from ..editing import fields, times
 from ..errors import Finding
 from ..settings import interfaces
 from ..settings import model as settings
@@ -37,7 +37,6 @@ from .form_fields import (
     StaleWait,
     clean,
     number,
-    reference_list,
 )
 
 LINK_KINDS = ("sync", "backup", "service")
@@ -66,7 +65,7 @@ class EndForm(Form):
 
     def end(self) -> dict[str, Any]:
         """Return the end as it stands in settings."""
-        return {"port": self.port.data, "address": str(fields.interface(self.address.data))}
+        return {"port": self.port.data, "address": str(fields.interface(self.address.data, self.port.data))}
 
 
 class VirtualIPForm(EndForm):
@@ -154,17 +153,17 @@ class SettingsForm(RevisionForm):
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
     interfaces = interface_forms.Rows(FormField(interface_forms.InterfaceForm), max_entries=interfaces.MAX_INTERFACES)
-    heartbeat_ms = number(settings.HEARTBEAT_MS)
+    heartbeat_ms = number(settings.HEARTBEAT_MS, "ms")
     ping_pongs = number(settings.PING_PONGS)
-    lease_s = number(settings.LEASE_S)
-    boot_hold_s = number(settings.BOOT_HOLD_S)
-    announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S)
+    lease_s = number(settings.LEASE_S, "s")
+    boot_hold_s = number(settings.BOOT_HOLD_S, "s")
+    announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(default=str(settings.STALE_WAIT_S[1]), validators=[StaleWait()], choices=[
         ("0", _("none: serve at once")), ("60", "1 min"), ("300", "5 min"), ("900", "15 min"), ("3600", "1 h"),
         ("never", _("for ever: until somebody says so")),
     ])
     preferred = ChoiceField(choices=[("", _("none"))])
-    preferred_delay_min = number(settings.PREFERRED_DELAY_MIN)
+    preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
     references = TextAreaField(validators=[ReferenceList()])
 
     #: This gateway's node id, and the other one's; empty where there is none.
@@ -247,8 +246,8 @@ class SettingsForm(RevisionForm):
             "links": links,
             "advanced": {
                 **{name: self[name].data for name in NUMBERS},
-                "stale_wait_s": fields.stale_wait(self.stale_wait.data),
-                "references": [str(fields.reference(item)) for item in reference_list(self.references.data)],
+                "stale_wait_s": times.stale_wait(self.stale_wait.data),
+                "references": fields.references(self.references.data or ""),
                 **self._preference(),
             },
         }

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from wtforms import Field, StringField, TextAreaField
 
+from ..editing import alias_list, spelling
 from ..editing import networks as network_lists
 from ..errors import ChecksFailed, Finding
 from ..settings.networks import ADVERTISE
@@ -30,6 +31,8 @@ class _NetworkForm(RevisionForm):
     first = "address"
     #: Address, without prefix length, of the entry that is changed; "": some are added.
     entry = ""
+    #: Names of this gateway's ports.
+    ports: Collection[str] = ()
 
     def changed(self, held: dict[str, Any]) -> dict[str, Any]:
         """Return the settings with what was typed; it raises what :attr:`rows` does."""
@@ -66,7 +69,7 @@ class NetworkForm(_NetworkForm):
 
     def rows(self) -> list[dict[str, Any]]:
         return [network_lists.network(
-            self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data)]
+            self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports)]
 
 
 class AliasForm(_NetworkForm):
@@ -77,7 +80,8 @@ class AliasForm(_NetworkForm):
     key = "aliases"
 
     def rows(self) -> list[dict[str, Any]]:
-        return [network_lists.alias(self.address.data, self.port.data, self.note.data)]
+        read = spelling.single if self.entry else spelling.read
+        return network_lists.aliases(read(self.address.data), self.port.data, self.note.data, self.ports)
 
 
 class AliasListForm(_NetworkForm):
@@ -85,9 +89,16 @@ class AliasListForm(_NetworkForm):
 
     lines = TextAreaField()
     key, first = "aliases", "lines"
+    #: What the list says, once it has been read.
+    found: alias_list.AliasList | None = None
 
-    def rows(self) -> list[dict[str, Any]]:
-        return network_lists.aliases(self.lines.data or "", self.port.data or "")
+    def changed(self, held: dict[str, Any]) -> dict[str, Any]:
+        self.found, self._before = alias_list.read(self.lines.data or "", self.port.data or "", self.ports), held
+        self.attach(Finding("left_out", text, "", blocking=False) for text in self.found.left_out)
+        return network_lists.added(held, self.key, self.found.rows)
+
+    def attach(self, findings: Iterable[Finding]) -> bool:
+        return super().attach(self.found.by_line(findings, self._before) if self.found else findings)
 
 
 class RouteForm(_NetworkForm):
@@ -98,7 +109,7 @@ class RouteForm(_NetworkForm):
     key, first = "routes", "destination"
 
     def rows(self) -> list[dict[str, Any]]:
-        return [network_lists.route(self.destination.data, self.via.data, self.port.data or "")]
+        return [network_lists.route(self.destination.data, self.via.data, self.port.data or "", self.ports)]
 
 
 def title(key: str) -> str:

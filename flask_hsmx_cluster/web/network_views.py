@@ -52,13 +52,15 @@ def networks() -> Answer:
 
 @needs("administer")
 def add_network(kind: str) -> Answer:
-    """Add a network, an alias, a list of aliases, or a route."""
+    """Add a network, an alias, a list of aliases, or a route; or show what a list would add."""
     held = call("settings")
     if not held["formed"] or kind not in _FORMS:
         return redirect(url_for(".index"))
     form = _FORMS[kind](prefix=f"{kind}-")
+    if kind == "list" and "preview" in request.form:
+        return _preview(form, held)
     code = _save(form, held)
-    return redirect(url_for(".networks"), 303) if code is None else _networks_page(held, code, **{kind: form})
+    return redirect(url_for(".networks"), 303) if code is None else _networks_page(held, code, {kind: form})
 
 
 @needs("administer")
@@ -101,10 +103,24 @@ def remove_networks() -> Answer:
 
 
 def _save(form: network_forms._NetworkForm, held: dict[str, Any]) -> int | None:
-    def check(wanted: dict[str, Any]) -> list[Finding]:
-        return rules.check(settings.from_dict(wanted), {held["node_id"]: pages.ports()})
+    return saving.save(form, held, lambda: _typed(form, held), lambda wanted: _check(wanted, held))
 
-    return saving.save(form, held, lambda: form.typed(held["settings"]), check)
+
+def _preview(form: network_forms._NetworkForm, held: dict[str, Any]) -> tuple[str, int]:
+    form.base_revision.data = str(held["revision"])  # what is shown is checked against these
+    wanted = _typed(form, held) if form.validate_on_submit() else None
+    if wanted is None or form.attach(_check(wanted, held)):
+        return _networks_page(held, 422, {"list": form})
+    return _networks_page(held, 200, {"list": form}, preview=form.found.as_dict()["aliases"])
+
+
+def _typed(form: network_forms._NetworkForm, held: dict[str, Any]) -> dict[str, Any] | None:
+    form.ports = {one["name"] for one in pages.ports()}
+    return form.typed(held["settings"])
+
+
+def _check(wanted: dict[str, Any], held: dict[str, Any]) -> list[Finding]:
+    return rules.check(settings.from_dict(wanted), {held["node_id"]: pages.ports()})
 
 
 def _edit_page(
@@ -114,7 +130,11 @@ def _edit_page(
     return pages.page("network_edit", kind=kind, one=one, form=form), code
 
 
-def _networks_page(held: dict[str, Any], code: int = 200, **forms: network_forms._NetworkForm) -> tuple[str, int]:
+def _networks_page(
+    held: dict[str, Any], code: int = 200, sent: dict[str, network_forms._NetworkForm] | None = None,
+    preview: list[dict[str, Any]] | None = None,
+) -> tuple[str, int]:
+    forms, opened = dict(sent or {}), next(iter(sent or {}), "")
     text = request.args.get("filter", "")[:64]
     found = network_lists.entries(held["settings"], text)
     last = max(0, (len(found) - 1) // PAGE)
@@ -127,8 +147,8 @@ def _networks_page(held: dict[str, Any], code: int = 200, **forms: network_forms
     advertises = any(one.get("advertise") for one in held["settings"].get("networks", []))
     counts = {key: len(held["settings"].get(key, [])) for key in ("networks", "aliases", "routes")}
     page = pages.page(
-        "networks", held=held, forms=forms, opened=next((kind for kind in forms if forms[kind].errors
-        or forms[kind].findings), ""), entries=found[number * PAGE : (number + 1) * PAGE], found=len(found),
+        "networks", held=held, forms=forms, opened=opened, preview=preview,
+        entries=found[number * PAGE : (number + 1) * PAGE], found=len(found),
         counts=counts, filter=text, number=number, last=last, title=network_forms.title, kinds=_CHANGED,
         advertising=advertising,
         advertised={one["port"]: one for one in call("status")["router_advertisements"]} if advertises else {},

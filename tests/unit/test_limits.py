@@ -17,7 +17,7 @@ from flask_hsmx_cluster.agent_line import LONGEST_LINE
 from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.declare import MOST_ENDPOINTS
 from flask_hsmx_cluster.decision import neighbours
-from flask_hsmx_cluster.editing import networks as editing
+from flask_hsmx_cluster.editing import alias_list, spelling, times
 from flask_hsmx_cluster.files import paths, places, plan
 from flask_hsmx_cluster.network import router_advertisement, wire
 from flask_hsmx_cluster.notify import __main__ as sending
@@ -71,7 +71,10 @@ KI, MI = 1024, 1024 * 1024
         ("lines of the agent's own processes", f"{LONGEST_LINE // MI} MiB"),
         ("form of a page", f"{access.MAX_FORM // MI} MiB"),
         ("REST body", f"{api.MAX_BODY // KI} KiB"),
-        ("pasted list", f"{editing.MAX_LIST // KI} Ki characters"),
+        ("pasted list", f"{alias_list.MAX_LIST // KI} Ki characters, {alias_list.MAX_LINES:,} lines of "
+                        f"{alias_list.MAX_LINE} characters"),
+        ("a typed address", f"{spelling.LONGEST} characters, {networks.MAX_ALIASES} addresses"),
+        ("a typed time", f"{times.LONGEST} characters"),
         ("events asked for", f"{service.MAX_EVENTS_SIZE:,} characters"),
         ("rows of quarantine", f"{schemas.MOST_ROWS} in a page"),
         ("settings |", f"{model.MAX_SIZE // KI} KiB as JSON; {model.MAX_VIRTUAL_IPS} virtual IPs"),

@@ -179,7 +179,7 @@ FIELD_CHECKS = [
     ("vip0-address", "fe80::1%lan0/64", "not an IP address"),
     ("vip0-address", "10.0.0.100", "prefix length, for example 10.0.0.100/24"),
     ("vip0-address", "10.0.0.100/33", "1 to 32"),
-    ("vip0-address", "10.0.0.100/255.255.255.0", "1 to 32"),
+    ("vip0-address", "10.0.0.100/255.0.255.0", "is no netmask"),
     ("vip0-address", "the usual one", "not an IP address"),
     ("vip0-address", "", "Enter the address"),
     ("vip0-address", "<img src=x onerror=alert(1)>", "not an IP address"),

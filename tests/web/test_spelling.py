@@ -1,0 +1,59 @@
+"""Pages and command line read addresses and times alike, and say beforehand what a list adds."""
+
+from __future__ import annotations
+
+from flask import Flask
+from flask.testing import FlaskClient
+from werkzeug.datastructures import MultiDict
+
+from flask_hsmx_cluster.web.forms import SettingsForm
+
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+from .test_network_cli import held, run
+
+TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0;<web>;IT\r\n"
+ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at in (7, 8)]
+
+
+def test_the_page_shows_what_it_will_add(client: FlaskClient, formed: FakeAgent) -> None:
+    url, data = f"{PREFIX}/networks/add/list", {"list-base_revision": "1", "list-lines": TABLE}
+    page = client.post(url, data={**data, "preview": "1"}).text
+    for text in ("2 IP aliases will be added", "10.0.0.8/24", "<td>&lt;web&gt;", "“Hotel”", "“Owner” is left out"):
+        assert text in page
+    assert "aliases" not in held(formed)
+    assert client.post(url, data=data).status_code == 303 and held(formed)["aliases"] == ROWS
+    again = client.post(url, data={**data, "preview": "1"})
+    assert again.status_code == 422 and "Line 3: 10.0.0.8 is entered twice" in again.text
+
+
+def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
+    result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
+    assert "10.0.0.8/24" in result.stdout and "“Owner”" in result.stderr and "aliases" not in held(formed)
+    assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0 and held(formed)["aliases"] == ROWS
+    assert "Line 3: 10.0.0.8 is entered twice" in run(app, "import-aliases", "-", text=TABLE).stderr
+    assert "no client is there" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
+
+
+def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, formed: FakeAgent) -> None:
+    for line in ("add 10.20.0.1 255.255.0.0 LAN0", "add 2001:DB8::1/64@lan0 --advertise slaac",
+                 "add-alias 10.0.0.7-8 /24 @lan0 --note <web>", "add-route 10.77.0.0 255.255.0.0 via 10.20.0.9"):
+        assert run(app, *line.split()).exit_code == 0, line
+    assert held(formed)["aliases"] == ROWS
+    assert held(formed)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}
+    assert run(app, "add-alias", "10.0.0.9", "255.255.255.0").exit_code == 2, "a netmask is no port"
+    assert run(app, "remove", *run(app, "list", "--filter", "10.0.0.8").stdout.split()).exit_code == 0
+    assert held(formed)["aliases"] == ROWS[:1]
+    assert run(app, "remove", "-", text=run(app, "list").stdout).exit_code == 0
+    assert run(app, "list").stdout == "There is none.\n"
+
+
+def test_times_have_units(app: Flask, formed: FakeAgent) -> None:
+    for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
+        assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
+    assert held(formed)["advanced"]["heartbeat_ms"] == 200 and dict(formed.calls)["maintenance"]["duration_s"] == 7200
+    with app.test_request_context():
+        form = SettingsForm(MultiDict({"heartbeat_ms": "0.2 s", "lease_s": "2500ms"}))
+        form.validate()
+        assert form.heartbeat_ms.data == 200 and 'type="text"' in form.heartbeat_ms()
+        assert "2 or 3" in form.lease_s.errors[0] and 'value="2500ms"' in form.lease_s()
