@@ -2,32 +2,43 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import nullcontext
 from functools import cache
 from pathlib import Path
 from typing import Any
 
-from flask import current_app
+from flask import current_app, has_request_context
 
 
-def gettext(text: str, **values: object) -> str:
+def gettext(text: str, /, **values: object) -> str:
     """Return the text in the reader's language, with ``%(name)s`` filled in."""
-    if current_app and "babel" in current_app.extensions and (domain := _domain()) is not None:
-        return str(domain.gettext(text, **values))
-    return text % values if values else text
+    found = _translated(text, lambda catalog: catalog.gettext(text))
+    return found % values if values else found
 
 
-def ngettext(one: str, many: str, number: int, **values: object) -> str:
+def ngettext(one: str, many: str, number: int, /, **values: object) -> str:
     """Return the text for a number in the reader's language; ``%(n)s`` is the number."""
-    values = {"n": f"{number:,}", **values}
-    if current_app and "babel" in current_app.extensions and (domain := _domain()) is not None:
-        return str(domain.ngettext(one, many, number, **values))
-    return (one if number == 1 else many) % values
+    found = _translated(one if number == 1 else many, lambda catalog: catalog.ngettext(one, many, number))
+    return found % {"n": f"{number:,}", "num": number, **values}  # num: as a host's layout writes it
+
+
+def _translated(english: str, look_up: Callable[[Any], str]) -> str:
+    if not current_app or "babel" not in current_app.extensions or (ours := _domain()) is None:
+        return english
+    from flask_babel import force_locale, get_domain
+
+    # A host's locale selector asks the request, and a command has none.
+    with nullcontext() if has_request_context() else force_locale(current_app.extensions["babel"].default_locale):
+        found = look_up(ours.get_translations())
+        # The host's layout around our pages calls these functions, too, with texts of its own.
+        return found if found != english else look_up(get_domain().get_translations())
 
 
 @cache
 def _domain() -> Any:
     try:
-        from flask_babel import Domain  # type: ignore[import-not-found, unused-ignore]
+        from flask_babel import Domain
     except ImportError:
         return None
     return Domain(translation_directories=[str(Path(__file__).parent / "translations")], domain="hsmx_cluster")
