@@ -17,6 +17,7 @@ from werkzeug.routing import BuildError
 from . import signals
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import ControlClient
+from .entry_point import command_for
 from .errors import ConfigError
 from .firewall.check import check, stated
 from .firewall.rules import Peer, Service, Use
@@ -115,7 +116,10 @@ class _State:
             signal, names = _SIGNALS[verb]
             app = current_app._get_current_object()  # type: ignore[attr-defined]
             known = {**arguments, **result}
-            signal.send(app, **{name: known.get(name) for name in names})
+            try:
+                signal.send(app, **{name: known.get(name) for name in names})
+            except Exception:  # the work is done, and its result, such as a pairing code, must reach who asked
+                log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 
     def send_events(self, after: int | None) -> int:
@@ -188,7 +192,6 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or nobody was said to guard the pages.
         """
-        from .cli import cluster
         from .web import refusal
 
         if _EXTENSION in app.extensions:
@@ -210,7 +213,7 @@ class HSMXCluster:
             _checked_metadata(self._metadata if metadata is None else metadata), self._declarations,
             self._hooks, self.blueprint, self._firewall_rules,
         )
-        app.cli.add_command(cluster)
+        app.cli.add_command(command_for(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
         refusal.register(app)

@@ -14,6 +14,7 @@ import click
 from flask import Flask
 from flask.cli import AppGroup, ScriptInfo
 
+from .. import entry_point
 from ..editing import fields
 from ..errors import ChecksFailed, ClusterError, ConfigError, Finding, RequestRefused
 from ..extension import state
@@ -45,7 +46,8 @@ def _load(load: Callable[[], Flask]) -> Flask:
     except Exception as error:
         cause = error
     lines = [line for line in extract_tb(cause.__traceback__)
-             if Path(line.filename).exists() and "site-packages" not in line.filename and line.filename != __file__]
+             if Path(line.filename).exists() and "site-packages" not in line.filename
+             and line.filename not in (__file__, entry_point.__file__)]
     where = f" ({lines[-1].filename}, line {lines[-1].lineno})" if lines else ""
     raise ConfigError(
         f"The app cannot be loaded: {type(cause).__name__}: {str(cause).rstrip('.'):.300}{where}.",
@@ -67,7 +69,7 @@ class _Cluster(AppGroup):
             ctx.exit(1)
 
 
-cluster = _Cluster("cluster", help="Run this gateway in a high-availability cluster.")
+cluster = _Cluster(entry_point.NAME, help=entry_point.HELP)
 
 
 class Command(click.Command):

@@ -1,0 +1,85 @@
+"""Who answers to ``flask cluster``: this extension, or a host's own command of that name.
+
+Flask imports this module for every command of every app in the environment, so it imports next to nothing. It is an
+entry point all the same: only that is asked when the app cannot be loaded, and can say why in a sentence.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NoReturn
+
+import click
+from flask import Flask, current_app
+from flask.cli import ScriptInfo
+
+NAME = "cluster"
+HELP = "Run this gateway in a high-availability cluster."
+
+
+def command_for(app: Flask) -> click.Command:
+    """Return the app's ``cluster`` command: ours, its own, or both under the one name."""
+    found = app.cli.commands.get(NAME)
+    if found is None:
+        return _ours()
+    if "hsmx_cluster" not in app.extensions or isinstance(found, _Both) or found is _ours():
+        return found
+    return _Both(found)
+
+
+def _ours() -> click.Group:
+    from . import cli
+
+    return cli.cluster
+
+
+class _Both(click.Command):
+    """Hands the whole command line to one of the two, so that the host's group keeps its options and its callback."""
+
+    def __init__(self, hosts: click.Command) -> None:
+        super().__init__(NAME, help=HELP)
+        self._hosts = hosts
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        if args == ["--help"] or (not args and self._hosts.no_args_is_help):
+            return super().make_context(info_name, ["--help"], parent, **extra)
+        # Ours first: the agent's unit and operators' scripts count on them.
+        chosen = _ours() if args and args[0] in _ours().commands else self._hosts
+        return chosen.make_context(info_name, args, parent, **extra)
+
+    def get_help(self, ctx: click.Context) -> str:
+        parts = [_ours().get_help(ctx), "The app's own:", self._hosts.get_help(ctx)]
+        if hidden := sorted(_ours().commands.keys() & getattr(self._hosts, "commands", ())):
+            parts.append(f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
+                         'Give the app\'s group a second name: app.cli.add_command(group, "NAME").')
+        return "\n\n".join(parts)
+
+
+class _EntryPoint(click.Command):
+    """Flask prefers an entry point to the app's command of the same name; this one asks the app."""
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        chosen = _ours() if parent is None else _chosen(parent)
+        return chosen.make_context(info_name, args, parent, **extra)
+
+
+def _chosen(context: click.Context) -> click.Command:
+    info = context.ensure_object(ScriptInfo)
+    try:
+        app = info.load_app()
+    except Exception as error:
+        # Help needs no app. A command that does is told the same, without the host's code being run twice.
+        def fail(cause: Exception = error) -> NoReturn:
+            raise cause
+
+        info.load_app = fail  # type: ignore[method-assign]
+        return _ours()
+    if not current_app:  # as Flask does for an app's own commands
+        context.with_resource(app.app_context())
+    return command_for(app)
+
+
+cluster = _EntryPoint(NAME, help=HELP)
