@@ -37,6 +37,11 @@ def relay(name: str) -> Callable[[View], View]:
     return declare
 
 
+def is_relay() -> bool:
+    """Tell whether the request is for one of the other gateway's endpoints."""
+    return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_relay")
+
+
 def monitored(may: Callable[[], bool]) -> Callable[[View], View]:
     """Declare a view that a monitor may ask.
 
@@ -55,7 +60,7 @@ def guard() -> Response | None:
     """Refuse the request unless the host's permission callable says yes, and what it brings is short enough."""
     endpoint = request.endpoint or ""
     view = current_app.view_functions.get(endpoint)
-    if getattr(view, "hsmx_relay", None) is not None:
+    if is_relay():
         return None
     may = getattr(view, "hsmx_may", None)
     if may is not None and may():
@@ -65,22 +70,12 @@ def guard() -> Response | None:
         if endpoint.rpartition(".")[2].startswith("api_"):  # its caller is a program
             return json_error(NotAllowed("You may not do this.", f"It needs the permission {action}."))
         abort(403)
-    if request.method == "POST" and not _is_short():
+    if request.method == "POST" and not is_short():
         abort(413)
     return None
 
 
-def _is_short() -> bool:
+def is_short() -> bool:
     """Tell whether a form may be read at all: whoever gives no length may send without end."""
     length = request.content_length
     return length <= MAX_FORM if length is not None else "Transfer-Encoding" not in request.headers
-
-
-def excuse_from_host_csrf(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Keep a host-wide ``CSRFProtect`` off the extension's views, which see to it themselves.
-
-    It would refuse the other gateway's messages and the REST API. This runs before its own check.
-    """
-    protection = current_app.extensions.get("csrf")
-    if protection is not None and endpoint in current_app.view_functions:
-        protection.exempt(current_app.view_functions[endpoint])

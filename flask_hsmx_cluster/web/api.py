@@ -6,19 +6,21 @@ token in ``X-CSRFToken``: another site's page can send neither without being ask
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from flask import Blueprint, Response, jsonify, request
+from flask import Blueprint, Response, current_app, jsonify, request
 from flask_wtf.csrf import validate_csrf
 from wtforms import ValidationError
 
 from ..control import VERBS, read_json
 from ..errors import ClusterError, RequestRefused
 from ..extension import Action, state
+from ..settings import keys
 from ..settings import model as settings
 from .access import needs
 from .answers import json_error
+from .body import whole
 
 #: Longest request, bytes: settings, and what is said of them.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
@@ -108,6 +110,8 @@ def _sent_on_purpose() -> bool:
         return False
     if "X-HSMX-Cluster" in request.headers:
         return True
+    if not current_app.secret_key:  # no session, so no token
+        return False
     try:
         validate_csrf(request.headers.get("X-CSRFToken"))
     except ValidationError:
@@ -118,18 +122,26 @@ def _sent_on_purpose() -> bool:
 def _arguments(types: dict[str, type]) -> dict[str, Any]:
     if (request.content_length or 0) > MAX_BODY:
         raise _Malformed(f"The body is longer than {MAX_BODY} bytes.")
+    if (data := whole()) is None:
+        raise _Malformed("The body is shorter than its Content-Length.",
+                         "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.")
     try:
-        body = read_json(request.stream.read(MAX_BODY + 1) or b"{}")
+        body = read_json(data or b"{}")
     except ValueError:
         raise _Malformed("The body is not JSON.") from None
     if not isinstance(body, dict):
         raise _Malformed("The body is not a JSON object.")
+    # Flask-Security takes a user's token from the body, too.
+    body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
     for name, value in body.items():
         if name not in types:
             raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(types) or 'none'}.")
         if type(value) is not types[name]:
             raise _Malformed(f"The argument {name!r} must be a {types[name].__name__}.")
+    if "ends" in body:
+        keys.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:
+        keys.demand_known(body["settings"], settings.Settings, "settings")
         settings.from_dict(body["settings"])
     return body
 

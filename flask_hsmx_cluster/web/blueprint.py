@@ -13,8 +13,10 @@ from . import (
     access,
     api,
     aside_views,
+    body,
     data_api,
     data_views,
+    exemptions,
     files_views,
     firewall_views,
     interface_views,
@@ -38,7 +40,8 @@ def create_blueprint() -> Blueprint:
     blueprint = Blueprint(
         "hsmx_cluster", __name__, template_folder="templates", static_folder="static", static_url_path="/static"
     )
-    blueprint.url_value_preprocessor(access.excuse_from_host_csrf)
+    blueprint.url_value_preprocessor(exemptions.ask)
+    blueprint.url_value_preprocessor(body.keep)
     blueprint.before_request(access.guard)
     blueprint.before_request(query.check)
     blueprint.after_request(_keep_to_ourselves)

@@ -11,11 +11,11 @@ import binascii
 from typing import Any
 
 from flask import Blueprint, Response, current_app, request
-from werkzeug.wsgi import get_input_stream
 
 from ..control import MAX_MESSAGE
 from ..errors import ClusterError
 from ..extension import state
+from . import body, exemptions
 from .access import relay
 from .answers import http_status
 
@@ -39,6 +39,9 @@ def _by_address(endpoint: str | None, values: dict[str, Any] | None) -> None:
     for rule in current_app.url_map.iter_rules():
         if rule.rule == request.path and hasattr(current_app.view_functions.get(rule.endpoint), "hsmx_relay"):
             request.url_rule, request.view_args, request.routing_exception = rule, {}, None
+            # Flask has chosen whose preprocessors it calls already, and the blueprint's are not among them.
+            exemptions.ask(rule.endpoint, {})
+            body.keep(rule.endpoint, {})
 
 
 @relay("pair")
@@ -58,8 +61,7 @@ def _relayed(verb: str, arguments: dict[str, str]) -> Response:
         return _empty(415)
     if (request.content_length or 0) > MAX_MESSAGE:
         return _empty(413)
-    # Not request.stream: the host's MAX_CONTENT_LENGTH is for its own forms.
-    message = get_input_stream(request.environ).read(MAX_MESSAGE + 1)
+    message = body.whole()
     if not message:
         return _empty(400)
     if len(message) > MAX_MESSAGE:
