@@ -53,7 +53,7 @@ def aside_delete() -> Answer:
     """Delete a set."""
     form = forms.AsideForm()
     node, name = request.form.get("node", ""), request.form.get("name", "")
-    if not form.validate_on_submit() and form.sure.errors and not form.errors.get("csrf_token"):
+    if not form.validate_on_submit() and form.sure.errors and not form.expired():
         return _delete_page(form, node, name)
     demand(form)
     gone = call("aside_delete", name=name[:63], node=node)

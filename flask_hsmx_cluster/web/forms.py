@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from flask import request
+from flask import abort, current_app, request
 from flask_wtf import FlaskForm
 from wtforms import (
     BooleanField,
@@ -89,16 +89,31 @@ class _Form(FlaskForm):
     """Base of all forms. Hidden fields have no id: several forms stand on one page."""
 
     class Meta(FlaskForm.Meta):
-        """As Flask-WTF's, but no body is read as JSON: of a form's fields all are texts."""
+        """As Flask-WTF's, but always with a token, and no body is read as JSON: of a form's fields all are texts."""
+
+        @property
+        def csrf(self) -> bool:
+            # A host that switches tokens off means its own forms, or its tests.
+            if current_app.testing and not current_app.config.get("WTF_CSRF_ENABLED", True):
+                return False
+            if not self.csrf_secret:  # no ClusterError: its page has forms, too
+                abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
+            return True
 
         def wrap_formdata(self, form: Form, formdata: Any) -> Any:
             return request.form if request.is_json else super().wrap_formdata(form, formdata)
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
+        # Templates know it by this name, whatever the host's WTF_CSRF_FIELD_NAME is.
+        self.csrf_token = self[self.meta.csrf_field_name] if self.meta.csrf else ""
         for field in self:
             if isinstance(field, HiddenField):
                 field.render_kw = {"id": False}
+
+    def expired(self) -> bool:
+        """Tell whether the form was refused because it lacked a fresh token, as after a long pause."""
+        return self.meta.csrf_field_name in self.errors
 
 
 class ClusterForm(_Form):
@@ -119,10 +134,6 @@ class ClusterForm(_Form):
                 known.append(finding)
             blocking = blocking or finding.blocking
         return blocking
-
-    def expired(self) -> bool:
-        """Tell whether the form was refused because it lacked a fresh token, as after a long pause."""
-        return "csrf_token" in self.errors
 
     def _field(self, path: list[str]) -> Field | None:
         """Return the field that a finding's path names; what has none is shown above the form."""
