@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from ipaddress import ip_interface
 from typing import Any
 
-from flask import Flask, Response, current_app, make_response, render_template, request, url_for
+from flask import Flask, Response, current_app, make_response, render_template, request, request_started, url_for
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from ..errors import ClusterError, NotActive
@@ -42,7 +42,7 @@ def refused_write(error: BaseException) -> Response | None:
     _roll_back()
     refused = _in_words()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
-    if request.is_json or wants_json():
+    if request.is_json or wants_json() or _is_resource():
         answer = json_error(refused)
     else:
         answer = make_response(_page(refused), http_status(refused))
@@ -65,6 +65,45 @@ def register(app: Flask) -> None:
     for kind in _kinds():
         if kind not in app.error_handler_spec[None][None]:
             app.register_error_handler(kind, handle)
+    request_started.connect(_have_last_word, app)
+
+
+def _have_last_word(app: Flask, **_extra: Any) -> None:
+    """Wrap the app's handling of errors; not before a request, as an ``Api`` that is made after us wraps it, too."""
+    if not isinstance(app.handle_user_exception, _LastWord):
+        app.handle_user_exception = _LastWord(app.handle_user_exception)  # type: ignore[method-assign, assignment]
+
+
+class _LastWord:
+    """Replaces the 500 that is made of a refused write where the app's handlers are not asked.
+
+    Flask-RESTful and Flask-RESTX do so for their resources, and so does a blueprint's handler of all exceptions.
+    """
+
+    def __init__(self, handle: ErrorHandler) -> None:
+        self._handle = handle
+
+    def __call__(self, error: Exception) -> Any:
+        answer = self._handle(error)
+        if not is_refusal(error) or (_host_expects(error) and not _is_resource()):
+            return answer
+        response = current_app.make_response(answer)
+        return refused_write(error) if response.status_code == 500 else response
+
+
+def _host_expects(error: Exception) -> bool:
+    """Tell whether the answer was a considered one: no blueprint's handler of all exceptions got the error first."""
+    for name in request.blueprints:
+        handlers = current_app.error_handler_spec[name][None]
+        if kind := next((kind for kind in type(error).__mro__ if kind in handlers), None):
+            return kind is not Exception
+    return True
+
+
+def _is_resource() -> bool:
+    """Tell whether the view is a ``Resource`` of Flask-RESTful or Flask-RESTX, whose callers are programs."""
+    view = current_app.view_functions.get(request.endpoint or "")
+    return hasattr(getattr(view, "view_class", None), "representations")
 
 
 def _kinds() -> Iterator[type[Exception]]:
