@@ -60,7 +60,7 @@ def status_context(status: dict[str, Any]) -> dict[str, Any]:
 
 def page(template: str, /, **context: Any) -> str:
     """Return a page."""
-    if context.get("status"):
+    if context.setdefault("status", None):
         context = {**status_context(context["status"]), **context}
     context.setdefault("may", state().allows("administer"))
     context.setdefault("actions", _action_forms())
