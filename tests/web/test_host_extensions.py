@@ -1,0 +1,156 @@
+"""Hosts with other Flask extensions, each set up in its usual way, and not in testing mode, which changes them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import pytest
+from flask import Flask, request
+from flask_sqlalchemy import SQLAlchemy
+from jinja2 import DictLoader
+
+from flask_hsmx_cluster import HSMXCluster
+
+from .conftest import PREFIX
+from .fake_agent import CODE, FakeAgent
+from .test_api import HEADERS, post
+from .test_cli import CREATE
+from .test_hosts import answers_the_peer
+from .test_refusal import refused, stands_by
+
+# What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+
+
+@pytest.fixture(params=["before ours", "after ours"])
+def embed(request: pytest.FixtureRequest, make_app: Any) -> Callable[..., tuple[Flask, Any]]:
+    """Return a maker of a host and its other extension."""
+
+    def make(other: Callable[[Flask], Any], **config: Any) -> tuple[Flask, Any]:
+        app = make_app(TESTING=False, **config)
+        if request.param == "after ours":
+            return app, other(app)
+        host = Flask("firmware")
+        host.config.update(app.config)
+        host.jinja_options = app.jinja_options
+        made = other(host)
+        HSMXCluster(host, allow_unprotected=True)
+        return host, made
+
+    return make
+
+
+def with_babel(app: Flask) -> None:
+    from flask_babel import Babel
+
+    Babel(app, locale_selector=lambda: request.accept_languages.best_match(["de", "en"]))
+
+
+def test_babel_and_commands(app: Flask, run: Any, agent: FakeAgent) -> None:
+    with_babel(app)
+    assert CODE in run(*CREATE).stdout
+    agent.form()
+    for command in ("status", "events", "promise"):
+        assert run(command).stdout
+
+
+def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
+    from babel.messages import Catalog
+    from babel.messages.mofile import write_mo
+
+    catalog = Catalog("de")
+    catalog.add("Log out", "Abmelden")
+    catalog.add(("%(num)d guest", "%(num)d guests"), ("%(num)d Gast", "%(num)d Gäste"))
+    (folder := tmp_path / "de/LC_MESSAGES").mkdir(parents=True)
+    with (folder / "messages.mo").open("wb") as file:
+        write_mo(file, catalog)
+    app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path), HSMX_CLUSTER_BASE_TEMPLATE="babel.html")
+    app.jinja_options = {}  # Babel has templates compiled differently
+    with_babel(app)
+    app.jinja_loader = DictLoader({"babel.html": """{{ _("Log out") }}, {{ ngettext("%(num)d guest",
+        "%(num)d guests", 2) }}{% block head %}{% endblock %}{% block content %}{% endblock %}"""})
+    for language, text in (("de", "Abmelden, 2 Gäste"), ("en", "Log out, 2 guests")):
+        assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
+
+
+def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
+    from flask_security import Security, SQLAlchemyUserDatastore, current_user
+    from flask_security.models import fsqla_v3
+
+    app = make_app(TESTING=False, SQLALCHEMY_DATABASE_URI="sqlite://", SECURITY_PASSWORD_SALT="salt",
+                   SECURITY_PASSWORD_HASH="pbkdf2_sha512", permission=lambda action: current_user.is_authenticated)
+    db = SQLAlchemy(app)
+    fsqla_v3.FsModels.set_db_info(db)
+
+    class Role(db.Model, fsqla_v3.FsRoleMixin):
+        pass
+
+    class User(db.Model, fsqla_v3.FsUserMixin):
+        pass
+
+    users = Security(app, SQLAlchemyUserDatastore(db, User, Role)).datastore
+    with app.app_context():
+        db.create_all()
+        user = users.create_user(email="operator@example.com")
+        db.session.commit()
+        token, engine = user.get_auth_token(), db.engine
+    try:
+        wanted = {"on": True, "duration_s": 120}
+        assert post(app.test_client(), "maintenance", **wanted).status_code == 403
+        for headers, body in (({"Authentication-Token": token}, {}), ({}, {"auth_token": token})):
+            app.test_client().post(f"{PREFIX}/api/maintenance", json=wanted | body, headers=HEADERS | headers)
+        assert formed.calls == 2 * [("maintenance", wanted)]
+        assert answers_the_peer(app)
+    finally:
+        engine.dispose()
+
+
+@pytest.mark.parametrize("propagate", [False, True])
+@pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
+def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, propagate: bool) -> None:
+    rest = import_module(package)
+
+    class Voucher(rest.Resource):
+        def delete(self) -> None:
+            raise refused()
+
+        def put(self) -> None:
+            raise refused("deadlock detected", "40P01")
+
+    stands_by(agent)
+    app, api = embed(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
+    api.add_resource(Voucher, "/voucher")
+    answer = app.test_client().delete("/voucher")
+    assert (answer.status_code, answer.json["error"]["code"]) == (409, "not_active")
+    assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
+
+
+def test_talisman(embed: Any, formed: FakeAgent) -> None:
+    from flask_talisman import Talisman
+
+    app, _ = embed(lambda app: Talisman(
+        app, content_security_policy={"default-src": "'self'", "script-src": "'strict-dynamic'"},
+        content_security_policy_nonce_in=["script-src"]), TRUSTED_HOSTS=["localhost"])
+    assert answers_the_peer(app)
+    assert app.test_client().get(f"{PREFIX}/").status_code == 302
+    page = app.test_client().get(f"https://localhost{PREFIX}/")
+    (nonce,) = re.findall('<script .* nonce="(.+?)"', page.text)
+    assert f"'nonce-{nonce}'" in page.headers["Content-Security-Policy"]
+
+
+@pytest.mark.parametrize("limits", ["default_limits", "application_limits"])
+def test_limiter(embed: Any, formed: FakeAgent, limits: str) -> None:
+    from flask_limiter import Limiter
+    from flask_limiter.util import get_remote_address
+
+    app, limiter = embed(
+        lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]}))
+    client = app.test_client()
+    assert all(answers_the_peer(app) for _ in range(3))
+    assert [client.get(f"{PREFIX}/status.json").status_code for _ in range(2)] == [200, 429]
+    limiter.exempt(app.blueprints["hsmx_cluster"])  # as the manual says
+    assert client.get(f"{PREFIX}/status.json").status_code == 200

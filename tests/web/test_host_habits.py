@@ -1,0 +1,152 @@
+"""Hosts that read bodies, configure CSRF, catch all errors, or have a command of our name."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from io import BytesIO
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner, Result
+from flask import Blueprint, Flask, current_app, request, request_started
+from flask.cli import FlaskGroup
+from sqlalchemy.exc import DBAPIError
+
+from flask_hsmx_cluster import HSMXCluster, signals
+from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
+
+from .conftest import PREFIX
+from .fake_agent import CODE, FakeAgent
+from .test_access import rules
+from .test_api import HEADERS, post
+from .test_cli import CREATE
+from .test_hosts import answers_the_peer
+from .test_refusal import raise_, refused
+
+READERS = {
+    "data": lambda: request.data, "get_data": lambda: request.get_data(), "form": lambda: request.form,
+    "uncached": lambda: request.get_data(cache=False), "stream": lambda: request.stream.read(),
+    "json": lambda: request.get_json(force=True, silent=True),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("how", READERS)
+def test_a_host_that_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
+    seen: list[Any] = []
+    app.before_request(lambda: seen.append(READERS[how]()))
+    post(app.test_client(), "maintenance", on=True, duration_s=120)
+    assert formed.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
+    assert answers_the_peer(app)
+    app.test_client().post(f"{PREFIX}/leave", data={"force": "y"})
+    assert ("leave", {"force": True}) in formed.calls
+    assert any(seen)
+
+
+def test_a_host_that_reads_before_us(app: Flask, agent: FakeAgent) -> None:
+    with request_started.connected_to(lambda app: request.get_data(), app):
+        assert answers_the_peer(app)
+
+
+def test_a_reading_host_with_a_name_and_a_limit(make_app: Any, agent: FakeAgent) -> None:
+    app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
+    app.before_request(lambda: request.stream.read() and None)
+    assert answers_the_peer(app)
+    assert post(app.test_client(), "take-over", by="x" * 100).status_code == 413
+
+
+@pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
+def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
+    answer = client.post(f"{PREFIX}/api/leave", json={"force": True}, headers=HEADERS,
+                         environ_overrides={"wsgi.input": BytesIO(), **server})
+    assert answer.status_code == 400 and "middleware" in answer.json["error"]["remedy"] and not formed.calls
+
+
+@pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
+def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, status: int) -> None:
+    sent = BytesIO(bytes(size))
+    answer = client.post(
+        f"{PREFIX}/peer", content_type="application/octet-stream", headers={"Transfer-Encoding": "chunked"},
+        environ_overrides={"wsgi.input": sent, "wsgi.input_terminated": True})
+    assert (answer.status_code, sent.tell()) == (status, min(size, MAX_MESSAGE + 1))
+
+
+@pytest.mark.parametrize("config", [{"WTF_CSRF_ENABLED": False}, {"WTF_CSRF_FIELD_NAME": "_token"}], ids=str)
+def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
+    app = make_app(TESTING=False, **config)
+    client = app.test_client()
+    for method, path in rules(app):
+        if method == "POST":
+            assert client.post(path, data={"on": "1", "sure": "y"}).status_code < 500, path
+    assert not [verb for verb, _ in formed.calls if VERBS[verb].changes]
+    token = dict(re.findall(r'name="(\w*_token)" type="hidden" value="(.+?)"', client.get(f"{PREFIX}/leave").text))
+    assert client.post(f"{PREFIX}/leave", data=token).status_code == 303
+
+
+def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
+    client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
+    assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
+    assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
+    assert not formed.calls and post(client, "failover").status_code == 200
+
+
+@pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
+def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Exception], status: int) -> None:
+    shop = Blueprint("shop", __name__)
+    shop.add_url_rule("/voucher", "voucher", lambda: raise_(refused()))
+    shop.register_error_handler(kind, lambda error: ("sorry", 500))
+    app.register_blueprint(shop)
+    assert app.test_client().get("/voucher").status_code == status
+
+
+def test_a_receiver_that_needs_a_request(run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture) -> None:
+    with signals.settings_saved.connected_to(lambda app, revision: request.remote_addr):
+        assert CODE in run(*CREATE).stdout
+    assert "outside of request context" in caplog.text
+
+
+def flask_cluster(app: Flask, *arguments: str) -> Result:
+    """Run a command as ``flask`` does, by the entry point."""
+    return CliRunner().invoke(FlaskGroup(create_app=lambda: app), ["cluster", *arguments])
+
+
+@click.group("cluster")
+@click.option("--site", default="home")
+def own_group(site: str) -> None:
+    click.echo(f"{current_app.name} at {site}")
+
+
+own_group.command("nodes")(lambda: click.echo("three nodes"))
+own_group.command("status")(lambda: click.echo("own status"))
+
+
+def test_another_app_keeps_its_cluster_command() -> None:
+    app = Flask("shop")
+    app.cli.add_command(own_group)
+    assert flask_cluster(app, "status").output == "shop at home\nown status\n"
+
+
+@pytest.mark.parametrize("first", [True, False])
+def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, first: bool) -> None:
+    host = Flask("shop") if first else app
+    host.cli.add_command(own_group)
+    if first:
+        host.config.update(app.config)
+        HSMXCluster(host, allow_unprotected=True)
+    assert flask_cluster(host, "--site", "sea", "nodes").output == f"{host.name} at sea\nthree nodes\n"
+    assert '"role": "active"' in flask_cluster(host, "status", "--json").output
+    told = flask_cluster(host, "--help").output
+    assert "nodes" in told and "failover" in told and "of the same name: status." in told
+
+
+def test_help_needs_no_app() -> None:
+    done = CliRunner().invoke(FlaskGroup(create_app=lambda: {}["app"]), ["cluster", "create", "--help"])
+    assert done.exit_code == 0 and "--virtual-ip" in done.output
+
+
+def test_other_commands_load_next_to_nothing_of_ours() -> None:
+    script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout
+    assert set(re.findall(r"flask_hsmx_cluster\.(\S+)", loaded)) == {"entry_point", "version"}
