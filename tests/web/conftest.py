@@ -10,7 +10,7 @@ import pytest
 from click.testing import Result
 from flask import Flask
 from flask.testing import FlaskClient
-from jinja2 import FileSystemBytecodeCache
+from jinja2 import FileSystemBytecodeCache, StrictUndefined
 
 from flask_hsmx_cluster import HSMXCluster
 
@@ -48,7 +48,8 @@ def make_app(tmp_path: Path, compiled: FileSystemBytecodeCache) -> Callable[...,
 
     def make(**options: Any) -> Flask:
         app = Flask("firmware")
-        app.jinja_options = {"bytecode_cache": compiled}
+        # Some hosts are that strict, and so every test of a page shows that it works with them.
+        app.jinja_options = {"bytecode_cache": compiled, "undefined": StrictUndefined}
         app.config.update(
             SECRET_KEY="not a secret", TESTING=True, HSMX_CLUSTER_STATE_DIR=str(tmp_path),
             HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03", HSMX_CLUSTER_NETWORK_SETTINGS_URL="/network/settings",
