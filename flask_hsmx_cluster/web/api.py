@@ -14,6 +14,7 @@ from flask_wtf.csrf import validate_csrf
 from wtforms import ValidationError
 
 from ..control import VERBS, read_json
+from ..editing import alias_import, respelling
 from ..errors import ClusterError, RequestRefused
 from ..extension import Action, state
 from ..settings import keys
@@ -61,6 +62,8 @@ WRITE: dict[str, tuple[str, dict[str, type]]] = {
     "maintenance": ("maintenance", {"on": bool, "duration_s": int}),
     "resolve-conflict": ("resolve_conflict", {"keep": str}),
 }
+#: Arguments of ``/api/aliases``, which reads a list and then proposes settings.
+ALIASES: dict[str, type] = {"lines": str, "port": str, "dry_run": bool}
 
 
 def register(blueprint: Blueprint) -> None:
@@ -69,6 +72,8 @@ def register(blueprint: Blueprint) -> None:
         blueprint.add_url_rule(f"/api/{path}", f"api_get_{verb}", _reader(verb), methods=["GET"])
     for path, (verb, types) in WRITE.items():
         blueprint.add_url_rule(f"/api/{path}", f"api_post_{verb}", _writer(verb, types), methods=["POST"])
+    add = _writer("propose", ALIASES, lambda arguments: alias_import.add(state().call, **arguments))
+    blueprint.add_url_rule("/api/aliases", "api_post_aliases", add, methods=["POST"])
 
 
 def _reader(verb: str) -> Callable[[], Response]:
@@ -83,7 +88,9 @@ def _reader(verb: str) -> Callable[[], Response]:
     return view
 
 
-def _writer(verb: str, types: dict[str, type]) -> Callable[[], Response]:
+def _writer(
+    verb: str, types: dict[str, type], through: Callable[[dict[str, Any]], dict[str, Any]] | None = None
+) -> Callable[[], Response]:
     action: Action = "administer" if VERBS[verb].changes else "view"
 
     @needs(action)
@@ -93,7 +100,8 @@ def _writer(verb: str, types: dict[str, type]) -> Callable[[], Response]:
                 "The request could have been made by another site.",
                 "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken."), 403)
         try:
-            return jsonify(state().call(verb, **_arguments(types)))
+            arguments = _arguments(types)
+            return jsonify(through(arguments) if through else state().call(verb, **arguments))
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
 
@@ -133,6 +141,7 @@ def _arguments(types: dict[str, type]) -> dict[str, Any]:
         raise _Malformed("The body is not a JSON object.")
     # Flask-Security takes a user's token from the body, too.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
+    respelling.respell(body, lambda: {port["name"] for port in state().call("ports")["ports"]})
     for name, value in body.items():
         if name not in types:
             raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(types) or 'none'}.")

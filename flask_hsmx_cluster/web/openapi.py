@@ -12,7 +12,7 @@ from ..control import VERBS
 from ..version import __version__
 from . import schemas
 from .access import needs
-from .api import WRITE
+from .api import ALIASES, WRITE
 from .query import path_of
 from .schemas import Schema
 
@@ -83,7 +83,7 @@ def _operation(path: str, method: str) -> dict[str, Any]:
         },
     }  # fmt: skip
     if method == "POST":
-        verb, types = WRITE[path]
+        verb, types = ("propose", ALIASES) if path == "aliases" else WRITE[path]
         found["x-permission"] = "administer" if VERBS[verb].changes else "view"
         found["parameters"].append({
             "name": "X-HSMX-Cluster", "in": "header", "required": True, "schema": schemas.TEXT,

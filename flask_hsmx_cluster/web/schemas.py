@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from ..control import MAX_MAINTENANCE_S
+from ..editing.alias_list import MAX_LIST
 
 Schema = dict[str, Any]
 
@@ -158,6 +159,9 @@ ARGUMENTS: dict[str, Schema] = {
     "address": {"type": "string", "maxLength": 64, "description": "192.0.2.1 or 192.0.2.1:8080"},
     "code": {"type": "string", "maxLength": 64},
     "ends": {"type": "object", "description": "By kind of link.", "additionalProperties": ref("LinkEnd")},
+    "lines": {"type": "string", "description": f"A list of IP aliases, or CSV; {MAX_LIST} characters at most."},
+    "port": {"type": "string", "description": "Of the lines that name none."},
+    "dry_run": FLAG,
     "force": FLAG,
     "row_id": ROW_ID,
     "overwrite": FLAG,
@@ -185,7 +189,8 @@ OF_PATH: dict[tuple[str, str], Schema] = {
 }
 #: Arguments that may be left out, under any path or under one.
 OPTIONAL = {"force", "overwrite", "node", "seen", "upto", "table", "batch", "duration_s", "within_s"}
-OPTIONAL_UNDER = {("preflight", "settings"), ("data/quarantine/sweep", "ids")}
+OPTIONAL_UNDER = {("preflight", "settings"), ("data/quarantine/sweep", "ids"), ("aliases", "port"),
+                  ("aliases", "dry_run")}
 
 _COUNT = {"type": "integer", "minimum": 1}
 _RENEWAL, _SWEEP, _COMPARISON = ref("Renewal"), ref("Sweep"), ref("Comparison")
@@ -203,6 +208,9 @@ OPERATIONS: dict[tuple[str, str], tuple[str, Schema, dict[str, Schema]]] = {
     ("events", "GET"): ("What happened, newest first", of(events=many(ref("Event"))), {
         "limit": {**_COUNT, "maximum": 500, "default": 100}, "before": ROW_ID}),
     ("settings", "POST"): ("Change the settings", of(revision=WHOLE, delivered=FLAG), {}),
+    ("aliases", "POST"): ("Add a list of IP aliases, or say what it would add", of(
+        aliases=many(of(line=WHOLE, address=TEXT, port=TEXT, note=TEXT)), left_out=many(TEXT),
+        findings=many(ref("Finding"))), {}),
     ("preflight", "POST"): ("Check settings", ref("Checks"), {}),
     ("create", "POST"): ("Create a cluster", ref("Code"), {}),
     ("pairing-code", "POST"): ("Draw a new pairing code", ref("Code"), {}),

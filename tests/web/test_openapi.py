@@ -134,6 +134,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("data/quarantine/1", None),
         ("preflight", {"settings": cluster_settings()}),
         ("settings", {"settings": cluster_settings(), "base_revision": 1}),
+        ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
         ("failover", {}), ("failover", {}), ("maintenance", {"on": True}), ("maintenance", {"on": False}),
         ("renewal/begin", {"kind": "certificate"}), ("renewal/look", {}), ("renewal/end", {}),
         ("data/verify", {}), ("data/quarantine/sweep", {"action": "discard", "upto": 5}),

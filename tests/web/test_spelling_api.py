@@ -1,0 +1,38 @@
+"""REST reads addresses, lists and times as the pages do."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from flask.testing import FlaskClient
+
+from .conftest import PREFIX
+from .fake_agent import FakeAgent, cluster_settings
+from .test_network_cli import held
+from .test_spelling import ROWS, TABLE
+
+
+def post(client: FlaskClient, path: str, **body: Any) -> Any:
+    return client.post(f"{PREFIX}/api/{path}", json=body, headers={"X-HSMX-Cluster": "1"})
+
+
+def test_a_list(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    assert post(viewer, "aliases", lines=TABLE).status_code == 403
+    assert post(client, "aliases", lines=TABLE, dry_run=True).json["aliases"] == [{**row, "line": 3} for row in ROWS]
+    assert "aliases" not in held(formed)
+    assert post(client, "aliases", lines=TABLE).json["revision"] == 2 and held(formed)["aliases"] == ROWS
+
+
+def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
+    wanted = cluster_settings()
+    wanted["advanced"]["heartbeat_ms"] = "200ms"
+    wanted["aliases"] = [{"address": "10.0.0.7 255.255.255.0", "port": "LAN0", "note": "<web>"},
+                         {"address": "10.0.0.8 /24 @lan0", "note": "<web>"}]
+    wanted["routes"] = [{"destination": "10.77.0.0 255.255.0.0", "via": "\u00a010.0.0.9"}]
+    assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
+    assert held(formed)["aliases"] == ROWS and held(formed)["advanced"]["heartbeat_ms"] == 200
+    assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
+    wanted["aliases"][1]["port"] = "back0"
+    (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
+    assert finding["field"] == "aliases.1.address" and "Two ports" in finding["text"]
