@@ -24,6 +24,8 @@ TOLD = 10
 
 #: Lines that say nothing: comments, rules, empty rows, the fence of a code block, Excel's hint at the separator.
 _NOTHING = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
+#: After words like these an address is what the note speaks of: "NAT for 10.1.0.5", "was 10.0.0.3".
+_REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (to|->))\W*$", re.IGNORECASE)
 #: A note that begins like this may be a port that this gateway lacks.
 _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|br|bond)[0-9][\w.]*", re.I)
 #: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
@@ -206,7 +208,7 @@ def _doubt(written: spelling.Written, note: str, port: str, ports: Collection[st
     """Return why a note may have been meant as something else; '' if nothing speaks for that."""
     if found := re.search(rf"(?<![\w.])({spelling.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
         return _("Write %(what)s right after the address, and only once.", what=found[0][:40])
-    if second := spelling.address_in(note):
+    if (second := spelling.address_in(note)) and not _REFERS.search(note.partition(second)[0]):
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
     if found := _LIKE_A_PIECE.match(note):
         return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=found[0][:40])

@@ -47,6 +47,8 @@ def in_words(row: Mapping[str, Any], now: Mapping[str, Any] | None) -> tuple[str
         return "…", "", _("Not known here yet.")
     if now["failures"]:
         return "✕", "bad", _("Not reached %(n)s times in a row: %(why)s", n=now["failures"], why=now["error"])
+    if now["error"]:
+        return "!", "warn", _("Not everything was delivered: %(why)s", why=now["error"])
     if now["waiting"]:
         return "…", "warn", _("%(n)s messages wait to be sent.", n=now["waiting"])
     if not now["speaks"]:

@@ -9,7 +9,7 @@ import pytest
 from flask_hsmx_cluster import control, models
 from flask_hsmx_cluster.agent import clerk, control_server, node_store, service
 from flask_hsmx_cluster.agent.heartbeat import advertiser, datagram, transport
-from flask_hsmx_cluster.agent.notify import collect, side
+from flask_hsmx_cluster.agent.notify import collect, sender, side
 from flask_hsmx_cluster.agent.peer import pairing, sealed
 from flask_hsmx_cluster.agent.preflight import checks, ports
 from flask_hsmx_cluster.agent.revisions import model as revisions
@@ -50,7 +50,9 @@ KI, MI = 1024, 1024 * 1024
         ("answer of a member", f"{etcd.ANSWER_MOST // KI} KiB; {etcd.STEP_S} s each for the connection, the handshake "
                                f"and all of the answer; {MOST_ENDPOINTS} members"),
         ("answer to a notification", f"{webhook.ANSWER_READ} bytes of a webhook's; {delivery.ANSWER_MOST} characters "
-                                     f"are shown; {delivery.STEP_S:.0f} s for a step, {delivery.ALL_S} s and "
+                                     f"are shown; {delivery.STEP_S:.0f} s to connect, {delivery.ANSWER_S:.0f} s for an "
+                                     f"answer, {sender.MOST_S - sender.EARLIER_S:.0f} s "
+                                     f"(a test: {delivery.ALL_S} s) and "
                                      f"{sending.MEMORY // MI} MiB"),
         ("certificate that", f"{certificate.MOST_NAMES} names of {certificate.MOST_CHARACTERS} characters; "
                              f"{look.STEP_S:.0f} s for a step, {looking.ALL_S} s and {looking.MEMORY // MI} MiB"),
