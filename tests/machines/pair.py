@@ -198,7 +198,8 @@ def build_wheel(directory: Path, version: str, source: Path) -> Path:
     """The package as it is in a checkout, which stays as it is."""
     copy = directory / "source"
     copy.mkdir()
-    for name in ("setup.cfg", "pyproject.toml", "README.md", "LICENSE"):
+    shutil.copy(source / "setup.cfg", copy)
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(REPOSITORY / name, copy)
     package = shutil.copytree(source / "flask_hsmx_cluster", copy / "flask_hsmx_cluster")
     if version:

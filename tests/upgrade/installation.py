@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import compileall
+import configparser
 import re
 import shutil
 import subprocess
@@ -23,7 +24,7 @@ def released_versions() -> list[str]:
 def take_out(commit: str, target: Path) -> Path:
     """Put a released version's package and sample firmware into a new directory, from the repository's history."""
     git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
-    archive = subprocess.run([*git, "archive", commit, PACKAGE, "sample_app"], capture_output=True)
+    archive = subprocess.run([*git, "archive", commit, PACKAGE, "sample_app", "setup.cfg"], capture_output=True)
     assert archive.returncode == 0, (
         f"The released commit {commit}, from which an upgrade is tried, cannot be had from the repository's history. A "
         f"shallow clone lacks it: git fetch --unshallow. git says: {archive.stderr.decode().strip()}"
@@ -43,9 +44,21 @@ class Installation:
         """Install a version and its firmware, which stays as it is in an upgrade."""
         compileall.compile_dir(released, quiet=1)
         shutil.copytree(released, self._directory)
+        self._register(released)
 
     def install(self, source: Path) -> None:
         """Replace the package's files under the feet of whatever runs, as pip does."""
         compileall.compile_dir(source / PACKAGE, quiet=1)
         shutil.rmtree(self._directory / PACKAGE)
         shutil.copytree(source / PACKAGE, self._directory / PACKAGE)
+        self._register(source)
+
+    def _register(self, source: Path) -> None:
+        """Write this version's entry points: those of the environment may name modules that it lacks."""
+        setup = configparser.ConfigParser()
+        setup.read(source / "setup.cfg")
+        info = self._directory / f"{PACKAGE}-0.dist-info"
+        info.mkdir(exist_ok=True)
+        (info / "METADATA").write_text(f"Name: {setup['metadata']['name']}\nVersion: 0\n")
+        groups = setup["options.entry_points"].items()
+        (info / "entry_points.txt").write_text("".join(f"[{group}]{lines}\n" for group, lines in groups))
