@@ -71,9 +71,10 @@ def publish(connection: Connection, scope: Scope) -> None:
     bulk = [one for one in shared if one.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
     with failures("The shared tables cannot be published"), connection.transaction():
-        unpublish(connection)
         for statement in adjustments(connection, scope):
             connection.execute(statement)
+        # No row may be written until they are there again: a slot would fail at it for ever.
+        unpublish(connection)
         _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
         _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
         _create(connection, PUBLICATION_BULK, [*map(_published, bulk)], _ALL)

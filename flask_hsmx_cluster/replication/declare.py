@@ -270,7 +270,9 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
     for column in table.columns:
         if not found.columns or column.name in found.columns or column.computed is not None:
             continue
-        fills_itself = column.server_default is not None or column.identity is not None
+        if draws_from_sequence(column) and column.default is None:
+            continue  # each database numbers the rows itself
+        fills_itself = column.server_default is not None
         if not column.nullable and not fills_itself:
             raise _refuse(table, column.name, "a local column that may not be empty and has no default in the "
                           "database: no row of the other gateway could be stored.",
@@ -313,13 +315,13 @@ def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
     """A shared row of one gateway may collide with a local row of the other: that stops everything behind it."""
     telling = set(condition_columns(found.rows)) if found.rows else set()
     for names in sorted(_unique_sets(table), key=sorted):
-        if telling <= names:
+        if telling <= names or not names.isdisjoint(found.local):
             continue
         if any(draws_from_sequence(_columns(table)[name]) for name in names):
             raise _refuse(
                 table, "rows", f"({', '.join(sorted(names))}) is unique and numbered by each gateway: a shared row "
                 "would meet a local one of the same number, and stop the replication.",
-                f"Add {', '.join(sorted(telling - names))} to that key.")
+                f"Add {', '.join(sorted(telling - names))} to that key, or declare the numbered column local.")
         yield Finding(
             "unique_rows",
             f"Table {name_of(table)}: ({', '.join(sorted(names))}) is unique over shared and local rows together. A "
@@ -348,6 +350,10 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
             raise _refuse(table, names, f"shared rows refer to {other.name}, which is local: on the other gateway they "
                           "would point at nothing, or at something else.",
                           f"Declare {other.name} shared, or this table or column local.")
+        elif any(element.column.name in other.local and draws_from_sequence(element.column)
+                 for element in constraint.elements):
+            raise _refuse(table, names, f"shared rows refer to a local number of {other.name}.",
+                          "Refer to its shared key.")
         elif other.rows and not _same_rows(constraint, found, other):
             yield Finding(
                 "reference_to_rows",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from .database import Connection, table
+from .database import Connection, one, table
 from .scope import Scope
 
 _HEAD: Final = """RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
@@ -24,7 +24,8 @@ _ALTER: Final = r"""\malter\s+table(\s|/\*.*\*/|--[^\n]*\n|if\s+exists|only)*(("
 _FUNCTIONS: Final = rf"""
 -- It has rows only within a statement: how a table was before.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (
-    publication name NOT NULL, relation regclass NOT NULL, local_columns int2[], row_filter text, key int2[]);
+    publication name NOT NULL, relation regclass NOT NULL, local_columns int2[], row_filter text, key int2[],
+    shape text[]);
 -- Columns that are declared local. A migration may make them later.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.local_column (relation oid NOT NULL, name name NOT NULL);
 -- Tables whose replica identity the cluster has set.
@@ -42,6 +43,32 @@ BEGIN ATOMIC SELECT root UNION SELECT relid FROM pg_partition_tree(root); END;
 CREATE OR REPLACE FUNCTION hsmx_cluster.key_of(root regclass) RETURNS int2[]
 RETURN (SELECT indkey::int2[] FROM pg_index WHERE indrelid = root AND indimmediate AND (indisreplident OR indisprimary)
         ORDER BY indisreplident DESC LIMIT 1);
+
+CREATE OR REPLACE FUNCTION hsmx_cluster.shape_of(root regclass) RETURNS text[]
+RETURN ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod) FROM pg_attribute
+             WHERE attrelid = root ORDER BY attnum);
+
+-- While the gateways differ in the columns of a table without a key, an apply worker would skip the rows that it does
+-- not find, and confirm. Without the right to look for them it stops instead, until the table is copied again.
+CREATE OR REPLACE FUNCTION hsmx_cluster.distrust(root regclass) {_HELPER} AS $$
+BEGIN
+    DELETE FROM hsmx_cluster.followed WHERE here = root;
+    IF root IN (SELECT srrelid FROM pg_subscription_rel) AND NOT hsmx_cluster.writable() THEN
+        EXECUTE format('REVOKE SELECT ON %s FROM hsmx_cluster_apply',
+            (SELECT string_agg(part::text, ', ') FROM hsmx_cluster.tree(root) AS part));
+    END IF;
+END
+$$;
+
+-- The active gateway tells of such a change within the stream, by a row that it deletes at once.
+CREATE OR REPLACE FUNCTION hsmx_cluster.on_altered() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM hsmx_cluster.distrust(to_regclass(substr(NEW.name, 2)));
+    RETURN NULL;
+END
+$$;
+REVOKE ALL ON FUNCTION hsmx_cluster.on_altered FROM PUBLIC;
 
 -- Gives a table and its partitions a replica identity: an index of the table; NULL: DEFAULT or FULL.
 CREATE OR REPLACE FUNCTION hsmx_cluster.identify(root regclass, key regclass, otherwise text) {_HELPER} AS $$
@@ -84,10 +111,10 @@ BEGIN
     INSERT INTO hsmx_cluster.altering
     SELECT p.pubname, root, CASE WHEN r.prattrs IS NOT NULL THEN ARRAY(
         SELECT attnum FROM pg_attribute WHERE attrelid = root AND attnum <> ALL (r.prattrs::int2[])) END,
-        pg_get_expr(r.prqual, root), hsmx_cluster.key_of(root)
+        pg_get_expr(r.prqual, root), hsmx_cluster.key_of(root), hsmx_cluster.shape_of(root)
     FROM {_PUBLISHED} WHERE r.prrelid = root RETURNING * INTO was;
     IF num_nonnulls(was.local_columns, was.row_filter) > 0 THEN
-        EXECUTE format('LOCK %s IN SHARE ROW EXCLUSIVE MODE', root);
+        EXECUTE format('LOCK %s IN ACCESS EXCLUSIVE MODE', root);  -- a weaker lock first would invite a deadlock
         EXECUTE format('ALTER PUBLICATION %I DROP TABLE ONLY %s', was.publication, root);
         PERFORM hsmx_cluster.put_guard(root, part, NULL) FROM hsmx_cluster.tree(root) AS part;
     END IF;
@@ -116,18 +143,29 @@ BEGIN
     -- The migration may write next. The agent's checks look for a better key later.
     IF (SELECT relreplident <> 'f' FROM pg_class WHERE oid = root) THEN
         SELECT * INTO chosen FROM pg_index WHERE indrelid = root AND indisunique AND indimmediate AND indpred IS NULL
-            AND (indisreplident OR indisprimary OR indisvalid AND indkey::int2[] = was.key)
+            AND (indisreplident OR indisprimary OR indisvalid AND 0 <> ALL (indkey::int2[])
+                 AND (restricted OR indkey::int2[] = was.key))
+            AND (indkey::int2[] && was.local_columns) IS NOT TRUE AND indkey::int2[] @> ARRAY(
+                SELECT (regexp_matches(r.prqual::text, ':varattno (\d+)', 'g'))[1]::int2
+                FROM {_PUBLISHED} WHERE r.prrelid = root)
             AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = root AND (NOT attnotnull OR attgenerated <> '')
                             AND attnum = ANY ((indkey::int2[])[:indnkeyatts - 1]))
-        ORDER BY indisreplident DESC, (restricted AND indkey::int2[] = was.key) DESC, indisprimary DESC;
+        ORDER BY indisreplident DESC, indisprimary DESC, indkey::int2[] = was.key DESC;
         PERFORM hsmx_cluster.identify(root, CASE WHEN NOT chosen.indisprimary THEN chosen.indexrelid END,
             CASE WHEN chosen.indisprimary THEN 'DEFAULT' ELSE 'FULL' END);
         DELETE FROM hsmx_cluster.identified WHERE relation = root;
         INSERT INTO hsmx_cluster.identified
         SELECT root WHERE (chosen.indisprimary OR chosen.indisreplident) IS NOT TRUE;
     END IF;
-    -- While the gateways differ in what identifies a row, it may not be found. So the table is copied again.
-    DELETE FROM hsmx_cluster.followed WHERE here = root AND (was.key = hsmx_cluster.key_of(root)) IS NOT TRUE;
+    IF was.key IS NOT NULL OR was.shape = hsmx_cluster.shape_of(root) THEN
+        -- A new key may have other values on the other gateway: the table is copied again.
+        DELETE FROM hsmx_cluster.followed WHERE here = root AND was.key IS DISTINCT FROM hsmx_cluster.key_of(root);
+    ELSIF hsmx_cluster.writable() THEN
+        INSERT INTO hsmx_cluster.sequence_position VALUES (E'\n' || root::text, 0);
+        DELETE FROM hsmx_cluster.sequence_position WHERE name = E'\n' || root::text;
+    ELSE
+        PERFORM hsmx_cluster.distrust(root);
+    END IF;
 END
 $$;
 
@@ -230,6 +268,11 @@ BEGIN
 END
 $$;
 """
+_ALTERED: Final = rb"""
+CREATE TRIGGER altered AFTER INSERT ON hsmx_cluster.sequence_position FOR EACH ROW WHEN (starts_with(NEW.name, E'\n'))
+    EXECUTE FUNCTION hsmx_cluster.on_altered();
+ALTER TABLE hsmx_cluster.sequence_position ENABLE REPLICA TRIGGER altered
+"""
 _TRIGGERS: Final = {
     "before_ddl": "ddl_command_start WHEN TAG IN ('ALTER TABLE')",
     "after_ddl": "ddl_command_end WHEN TAG IN ('ALTER TABLE', 'CREATE TABLE')",
@@ -248,6 +291,8 @@ def declare(connection: Connection, scope: Scope) -> None:
 def install(connection: Connection) -> None:
     """Make the event triggers, or bring them up to date. They are dropped with the cluster's schema."""
     connection.execute(_FUNCTIONS.encode())
+    if not one(connection, "SELECT 1 FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"):
+        connection.execute(_ALTERED)
     present = {name for (name,) in connection.execute("SELECT evtname FROM pg_event_trigger")}
     for function, event in _TRIGGERS.items():
         if (name := f"hsmx_cluster_{function}") not in present:

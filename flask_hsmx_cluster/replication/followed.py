@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from psycopg import sql
+
 from .database import Connection
-from .names import SCHEMA
+from .names import APPLY_ROLE, SCHEMA
 from .tables import Name, SharedTable
 
 _NOW = """
@@ -30,6 +32,11 @@ _NOTE = f"""
 INSERT INTO hsmx_cluster.followed {_NOW}
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
 """
+#: See ``distrust`` in :mod:`.event_triggers`.
+_DISTRUSTED = b"""
+SELECT part::text FROM hsmx_cluster.followed, hsmx_cluster.tree(here) AS part
+WHERE NOT has_table_privilege(%s, part, 'SELECT')
+"""
 _FORGET = f"DELETE FROM hsmx_cluster.followed WHERE here NOT IN ({_COMPLETE})"
 _FETCH_ANEW = f"""
 INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
@@ -42,6 +49,8 @@ RETURNING table_name
 def note(own: Connection, published: Iterable[SharedTable]) -> None:
     """Remember that these tables have the same rows on both gateways, but for what the subscriptions still bring."""
     own.execute(_NOTE.encode(), _arrays(published))
+    for (name,) in own.execute(_DISTRUSTED, (APPLY_ROLE,)).fetchall():
+        own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
 
 
 def forget_incomplete(own: Connection) -> None:

@@ -180,7 +180,7 @@ class _Pair:
             yield Finding(
                 "schema_column_more",
                 f"The column {name} has a default and exists on {self._p} only. The table has no key, so {self._p} "
-                "does not find the rows that are updated or deleted.", f"Migrate {self._a} too, now.")
+                "stops at the first row that is updated or deleted.", f"Migrate {self._a} too, now.")
         elif here.travels and not here.generated:
             yield Finding(
                 "schema_column_more", f"The column {name} exists on {self._p} only.",

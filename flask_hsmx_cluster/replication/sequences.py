@@ -225,6 +225,7 @@ def _look_up(connection: Connection) -> list[TupleRow]:
 
 def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
     local = {(one.schema, one.table) for one in scope.tables if one.kind == "local"}
+    own = {(one.schema, one.table, name) for one in scope.tables for name in one.local}
     whole = {(one.schema, one.table) for one in scope.shared() if not one.rows and not one.columns}
     declared = {name for one in scope.shared() for name in one.sequences}
     fed: dict[TupleRow, list[_Column]] = defaultdict(list)
@@ -232,7 +233,7 @@ def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
         fed[tuple(sequence)] += [_Column((schema, table), column, most and int(most), indexed)] if column else []
     for (oid, schema, name, start, step, least, most, cycles), columns in fed.items():
         by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
-        if columns and not by_model and all(column.table in local for column in columns):
+        if columns and not by_model and all(one.table in local or (*one.table, one.name) in own for one in columns):
             continue
         fits = [column.most for column in columns if column.most is not None]
         known = bool(columns) and not by_model

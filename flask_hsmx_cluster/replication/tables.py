@@ -6,6 +6,7 @@ SQL of it.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -52,6 +53,9 @@ SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQ
     WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)
 FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'
 """
+#: An IN over a varchar, as PostgreSQL writes it after a dump was restored.
+_ELEMENT: Final = re.compile(r"\(('(?:[^']|'')*'::character varying)\)::text")
+_RESTORED: Final = re.compile(rf"ARRAY\[(?:{_ELEMENT.pattern}(?:, )?)+\]")
 _PUBLISHED: Final = b"""
 SELECT schemaname::text, tablename::text, attnames::text[], coalesce(rowfilter, '') FROM pg_publication_tables
 WHERE pubname = ANY(%s) ORDER BY 1, 2
@@ -218,7 +222,7 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
         for oid, key, *facts in connection.execute(_INDEXES, (oids,)):
             indexes[oid].append(Index(tuple(key), *facts))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
-            checks[oid][definition] = steady
+            checks[oid][_RESTORED.sub(_as_first_written, definition)] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[place - 1].append(relation)
@@ -265,6 +269,10 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
         if missing := [column for column in each.columns if column not in here.columns]:
             raise SchemaMismatch(f"The table {each} has no column {', '.join(missing)} here.", remedy)
     return found
+
+
+def _as_first_written(array: re.Match[str]) -> str:
+    return f"(ARRAY[{', '.join(_ELEMENT.findall(array[0]))}])::text[]"
 
 
 def _qualify_names(connection: Connection) -> None:

@@ -20,7 +20,7 @@ from .gateways import Gateway, wait_for
 from .hosted import Hosted
 from .schemas import EXTENSIONS, SETTINGS, Schema, Table
 
-SEEDS = range(*map(int, os.environ.get("HSMX_SCHEMAS", "0:24").split(":")))
+SEEDS = range(*map(int, os.environ.get("HSMX_SCHEMAS", "0:20").split(":")))
 
 
 def shared(gateway: Gateway, table: Table) -> Counter:

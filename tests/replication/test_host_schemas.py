@@ -13,8 +13,9 @@ from alembic.migration import MigrationContext
 from flask import Flask
 from psycopg import errors
 
-from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster import HSMXCluster, Shared
 from flask_hsmx_cluster.replication import catalogue, channel, checks, schema, synchrony
+from flask_hsmx_cluster.replication.declare import read
 from flask_hsmx_cluster.replication.failure import is_conflict, remedy_for
 from flask_hsmx_cluster.replication.layout import Layout
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
@@ -137,11 +138,42 @@ def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: 
     both = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
     both.app(both.b, f"ALTER TABLE t ADD v {column}")
     both.app(both.a, "DELETE FROM t WHERE id = 1")
+    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)  # it is not confirmed
     assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
     both.app(both.a, f"ALTER TABLE t ADD v {column}")
     assert checks.fetch_anew(both.b.connection, both.a.connection)
     both.rejoin(both.b, both.a, NO_FORK)
     assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
+
+
+def test_no_delete_is_skipped_after_a_column_of_a_table_without_a_key_was_dropped(host: Host) -> None:
+    both = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
+    both.app(both.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
+    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)
+    both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
+    both.app(both.a, "DELETE FROM t WHERE id = 2")
+    both.arrives("SELECT id FROM t", [(3,)])
+
+
+def test_a_table_without_a_key_is_added_to_a_running_pair(host: Host) -> None:
+    both = host()
+    both.migrate("CREATE TABLE tag (a int, b json)")
+    both.renew(shared("t", "tag"))
+    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    both.app(both.a, "INSERT INTO tag VALUES (1, '1'); UPDATE tag SET a = 2; INSERT INTO t DEFAULT VALUES")
+    both.arrives("SELECT a, id FROM tag, t", [(2, 1)])
+
+
+def test_a_migration_waits_for_a_request_that_reads_and_then_writes(host: Host) -> None:
+    both = host(T, shared("t", columns=("id",)))
+    with both.a.server.connect(user="hsmx", autocommit=False) as request:
+        request.execute("TABLE t")
+        migration = threading.Thread(target=both.migrate, args=("ALTER TABLE t ADD more int",))
+        migration.start()
+        wait_for(lambda: bool(both.a.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        request.execute("INSERT INTO t DEFAULT VALUES")
+    migration.join()
+    both.arrives("SELECT id, more FROM t", [(1, None)])
 
 
 def test_what_is_kept_aside_keeps_no_type_from_being_dropped(host: Host) -> None:
@@ -169,10 +201,28 @@ def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
 def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> None:
     both = host("CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
                 shared("t", rows="kind <> 'wan'", key=("kind", "id")))
-    both.migrate("ALTER TABLE t ALTER kind TYPE varchar(9)")
+    both.migrate("ALTER TABLE t ALTER kind TYPE varchar(9); ALTER TABLE t DROP CONSTRAINT t_kind_id_key;"
+                 "CREATE UNIQUE INDEX ON t (kind, id)")
     both.app(both.a, "INSERT INTO t VALUES (1, 'lan'), (2, 'wan'), (3, 'lan'); DELETE FROM t WHERE id = 3;"
                      "UPDATE t SET id = id + 10")
     both.arrives("TABLE t", [(11, "lan")])
+
+
+@pytest.mark.parametrize("numbered", ["serial", "int GENERATED ALWAYS AS IDENTITY"])
+def test_each_gateway_numbers_the_rows_of_a_filtered_table_itself(host: Host, numbered: str) -> None:
+    metadata = sa.MetaData()
+    sa.Table("t", metadata, sa.Column("id", sa.Integer, primary_key=True),
+             sa.Column("k", sa.Text, unique=True, nullable=False))
+    scope = read(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
+    both = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
+    both.migrate("ALTER TABLE t ADD v int")
+    both.app(both.b, "INSERT INTO t (k) VALUES ('wan')")
+    both.app(both.a, "INSERT INTO t (k) VALUES ('lan'); UPDATE t SET v = 1")
+    both.arrives("TABLE t ORDER BY 1", [(1, "wan", None), (2, "lan", 1)])
+    fork = both.promote(both.b, both.a)
+    both.app(both.b, "INSERT INTO t (k) VALUES ('new'); UPDATE t SET v = 2")
+    both.rejoin(both.a, both.b, fork, most_applied=-1)
+    assert both.a.execute("TABLE t ORDER BY 1") == [(1, "lan", 2), (2, "new", 2)]
 
 
 def test_rows_are_renumbered_under_a_deferrable_key(host: Host) -> None:
@@ -360,6 +410,13 @@ def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
         connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
         (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
     assert "names public.radacct:" in some.text and not some.blocking and none.blocking
+
+
+def test_a_constraint_is_the_same_after_a_dump_was_restored(host: Host) -> None:
+    both = host("CREATE TABLE t (v varchar(9) PRIMARY KEY CONSTRAINT c CHECK (v IN ('x', 'it''s')))")
+    ((dumped,),) = both.b.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c'")
+    both.app(both.b, f"ALTER TABLE t DROP CONSTRAINT c, ADD {dumped}")
+    assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a") == []
 
 
 def test_enums_and_long_constraints_are_compared(host: Host) -> None:

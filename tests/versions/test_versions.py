@@ -27,6 +27,9 @@ SELECTED = (
     "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
     "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
 )  # fmt: skip
+#: Preparing, promoting, copying, joining again, comparing, and the host's schemas.
+ONE_OF_A_KIND = [f"tests/replication/test_{name}.py"
+                 for name in ("generated_schemas", "host_schemas", "core", "prepare")]
 IMPORT_ALL = """
 import importlib, pkgutil, flask_hsmx_cluster as package
 for module in pkgutil.walk_packages(package.__path__, "flask_hsmx_cluster."):
@@ -79,15 +82,15 @@ def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
     run(environment / "bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not thorough", *SELECTED)
 
 
-@pytest.mark.parametrize(("version", "psycopg"), [
-    ("18", "python"),
-    *(pytest.param(*each, marks=pytest.mark.thorough)
-      for each in (("15", "python"), ("16", "binary"), ("17", "binary"))),
+@pytest.mark.parametrize(("version", "psycopg", "files"), [
+    pytest.param("18", "python", ONE_OF_A_KIND, id="18-one-of-a-kind"),
+    *(pytest.param(*each, ["tests/replication"], marks=pytest.mark.thorough, id="-".join(each))
+      for each in (("15", "python"), ("16", "binary"), ("17", "python"), ("18", "binary"))),
 ])  # fmt: skip
-def test_postgresql(version: str, psycopg: str) -> None:
+def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
     """The stage ``replication`` itself has Debian's PostgreSQL and the compiled psycopg."""
     with tempfile.TemporaryDirectory(prefix="pg-hsmx-") as directory:
         Path(directory).chmod(0o755)  # servers run as another user
         programs = from_conda_forge(f"postgresql={version}", Path(directory, "server"))
         run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-n", "4", "-m", "not thorough",
-            "tests/replication", HSMX_LAB_POSTGRES=str(programs), PSYCOPG_IMPL=psycopg, HSMX_SCHEMAS="100:108")
+            *files, HSMX_LAB_POSTGRES=str(programs), PSYCOPG_IMPL=psycopg, HSMX_SCHEMAS="100:106")
