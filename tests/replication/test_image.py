@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import psycopg
@@ -50,4 +51,4 @@ def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> N
             "hsmx_cluster_server.crt", "ssl", f"password of {AGENT_ROLE}"}  # fmt: skip
         assert check(connection) == []
     psycopg.connect(done.credentials.dsn).close()
-    ready.first = done
+    ready.first = replace(ready.first, credentials=done.credentials)
