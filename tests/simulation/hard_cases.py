@@ -390,7 +390,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             "replication/test_access.py::test_nobody_else_comes_in_as_the_peer",
             "replication/test_apply_role.py::test_who_applies_may_do_nothing_else",
-            "replication/test_checks.py::test_a_lost_key_and_an_unknown_trigger_are_findings",
+            "replication/test_checks.py::test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding",
         ),
         not_simulated="the simulator's databases have no roles, addresses or certificates",
         not_in_chaos=_ATTACK,
