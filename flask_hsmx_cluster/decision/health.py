@@ -85,11 +85,11 @@ class MoveBrake:
         """Return the causes for which the role does not move now.
 
         An address that is not seen is tried on the other gateway again: it may be seen there by now, and guests have
-        nobody. A kernel that refuses is the settings' fault, and guests are served what it takes.
+        nobody. What both kernels refuse, or both firewalls drop, is the settings' fault: a further move cures nothing.
         """
         if now < self._in_vain_until:
             return self.in_vain
-        return frozenset(cause for cause in self.in_vain if cause.kind is CauseKind.REFUSED)
+        return frozenset(cause for cause in self.in_vain if cause.kind is not CauseKind.UNSEEN)
 
     def allows(self, now: float, causes: Collection[Cause] = ()) -> bool:
         """Return whether the role may move for these causes now."""
@@ -101,7 +101,8 @@ def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
 
     A move may not help then, and must not be tried to and fro.
     """
-    return frozenset(cause for cause in causes if cause.kind in (CauseKind.UNSEEN, CauseKind.REFUSED))
+    kinds = (CauseKind.UNSEEN, CauseKind.REFUSED, CauseKind.UNREACHABLE)
+    return frozenset(cause for cause in causes if cause.kind in kinds)
 
 
 def _gravity(causes: Collection[Cause]) -> int:

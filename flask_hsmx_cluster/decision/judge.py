@@ -190,6 +190,8 @@ CAUSE_WORDS: Mapping[CauseKind, str] = {
     CauseKind.DISK: "the disk is nearly full",
     CauseKind.SERVICE: "the check {port} fails",
     CauseKind.REFUSED: "its kernel refuses a virtual IP",
+    CauseKind.ENSLAVED: "{port} is part of a bridge or a bond",
+    CauseKind.UNREACHABLE: "guests on {port} get no answer",
 }
 
 

@@ -86,6 +86,8 @@ class CauseKind(IntEnum):
     DISK = 5
     SERVICE = 6  #: a check of the host's, by its number
     REFUSED = 7  #: its kernel refuses a virtual IP
+    ENSLAVED = 8  #: the port is part of a bridge or a bond
+    UNREACHABLE = 9  #: the addresses are on the port, and guests get no answer; only an active gateway can tell
 
 
 #: How much a cause weighs when two gateways' health is compared.
@@ -93,6 +95,8 @@ WEIGHTS = {
     CauseKind.REFUSED: 100,
     CauseKind.NO_CARRIER: 100,
     CauseKind.UNSEEN: 100,
+    CauseKind.ENSLAVED: 100,
+    CauseKind.UNREACHABLE: 50,
     CauseKind.NO_REFERENCE: 20,
     CauseKind.DATABASE: 10,
     CauseKind.SERVICE: 10,
@@ -136,6 +140,8 @@ class PortReport:
     :param peer_seen: heartbeats of the other gateway are heard here.
     :param unseen: the active's virtual IP does not answer here although strangers are heard.
     :param answered: it has answered here in this gateway's present time as the passive one.
+    :param replies: the shared addresses answer a ping or a connection here.
+    :param mute: one of them did, and now answers ARP only.
     """
 
     mac: bytes
@@ -145,6 +151,8 @@ class PortReport:
     peer_seen: bool = False
     unseen: bool = False
     answered: bool = False
+    replies: bool = False
+    mute: bool = False
 
 
 @dataclass(frozen=True)

@@ -7,12 +7,14 @@ names it as its source, and the kernel removes it then; an IPv6 route has a life
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import socket
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from ipaddress import (
     IPv4Address,
     IPv4Interface,
@@ -20,8 +22,10 @@ from ipaddress import (
     IPv6Address,
     IPv6Interface,
     IPv6Network,
+    ip_address,
     ip_interface,
 )
+from pathlib import Path
 
 from ..errors import NetworkError
 from .messages import (
@@ -34,8 +38,8 @@ from .messages import (
     AddressMessage,
     RouteMessage,
 )
-from .netlink import RequestSocket, encode
-from .ports import Port
+from .netlink import KernelAddress, RequestSocket, encode
+from .ports import Port, write_sysctl
 from .virtual_mac import switch_message
 
 Interface = IPv4Interface | IPv6Interface
@@ -46,6 +50,9 @@ Key = tuple[int, str]
 ROUTE_METRIC = 50
 #: Number of the routing protocol (``ip route show proto 72``): nobody else's.
 ROUTE_PROTOCOL = 72
+#: Metric and protocol of a shared address's route to its own network. It stands behind the kernel's, which goes with
+#: the port's own address, or when somebody flushes routes.
+FALLBACK_METRIC, FALLBACK_PROTOCOL = 4096, 74
 #: Aliases are renewed in so many turns, each one a renewal: a thousand at every renewal cost twice as much, and one
 #: that is missed leaves them a quarter of a lease still.
 ALIAS_TURNS = 2
@@ -54,7 +61,7 @@ _ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 _NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
 #: Where IFA_LOCAL's value begins; IFA_ADDRESS follows: after the headers of message, address and attribute, bytes.
 _LOCAL_AT = 16 + 8 + 4
-_MAIN_TABLE, _UNICAST = 254, 1
+_MAIN_TABLE, _UNICAST, _SCOPE_LINK = 254, 1, 253
 
 
 @dataclass(frozen=True)
@@ -64,6 +71,7 @@ class SharedAddress:
     :param index: the kernel's number of the device that carries it: the port, or its virtual MAC's.
     :param switched: that device is up only while this gateway holds the address.
     :param alias: one of many; renewed less often, announced after the others.
+    :param network: where its neighbours are; None for a host address, and for a link-local one.
     """
 
     interface: Interface
@@ -71,8 +79,9 @@ class SharedAddress:
     index: int
     switched: bool = False
     alias: bool = field(default=False, compare=False)
+    network: IPv4Network | IPv6Network | None = field(default=None, compare=False)
 
-    @property
+    @cached_property
     def key(self) -> Key:
         return self.index, str(self.interface.ip)
 
@@ -89,12 +98,13 @@ class Refusal:
 class SharedRoute:
     """A route that goes with a shared address.
 
+    :param via: the router; None for the shared address's own network.
     :param source: the shared address in the router's network.
     :param index: the device that has that network.
     """
 
     destination: IPv4Network | IPv6Network
-    via: IPv4Address | IPv6Address
+    via: IPv4Address | IPv6Address | None
     source: IPv4Address | IPv6Address
     index: int
 
@@ -108,7 +118,9 @@ def placed(address: Interface, port: Port, device: Port | None = None, alias: bo
     beside = device if device is not None and address.is_link_local else port
     has_own = address.network in beside.own_networks
     interface = ip_interface((address.ip, address.max_prefixlen)) if has_own else address
-    return SharedAddress(interface, port.name, (device or port).index, device is not None, alias)
+    alone = address.is_link_local or address.network.prefixlen == address.max_prefixlen
+    network = None if alone else address.network
+    return SharedAddress(interface, port.name, (device or port).index, device is not None, alias, network)
 
 
 class AddressLease:
@@ -145,6 +157,15 @@ class AddressLease:
         self._release = [deleting.of(address) for address in reversed(self.addresses)]
         self._release += [switch_message(index, up=False) for index in self._switched]
         self._no_routes = [_route(route, lease_s, RTM_DELROUTE) for route in self.routes]
+        first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
+        #: The first address of each network.
+        self.networks = list(first.values())
+        fallbacks = {
+            address.key: SharedRoute(network, None, address.interface.ip, address.index)
+            for (_port, network), address in first.items()
+        }
+        self._fallbacks = {key: _route(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
+        self._no_routes += [_route(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
         self._held = False
         self._turn = 0
 
@@ -184,10 +205,23 @@ class AddressLease:
         self._requests.transact(self._no_routes, _NO_ROUTE)
         self._requests.transact(self._release, _ABSENT)
 
+    def remove(self, copies: Sequence[KernelAddress]) -> None:
+        """Delete addresses as the kernel has listed them, and no other ones with them.
+
+        :raises NetworkError: the kernel refused.
+        """
+        for device in {copy.device for copy in copies} - {address.index for address in self.addresses}:
+            with contextlib.suppress(OSError):  # the device has gone
+                write_sysctl(Path("ipv4/conf", socket.if_indextoname(device), "promote_secondaries"), "1")
+        deleting = _Messages(0, RTM_DELADDR)
+        batch = [deleting.of(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
+        self._requests.transact(batch[::-1], _ABSENT)
+
     def _send(self, keys: list[Key]) -> None:
         # A device that is down takes addresses, and does not answer for them.
         down = {self._switched[place]: number for place, number in self._requests.attempt(self._switches).items()}
-        answers = self._requests.attempt([self._adding[key] for key in keys])
+        fallbacks = [self._fallbacks[key] for key in keys if key in self._fallbacks]
+        answers = self._requests.attempt([self._adding[key] for key in keys] + fallbacks)
         refusals = {key: down.get(key[0]) or answers.get(place, 0) for place, key in enumerate(keys)}
         for key, number in refusals.items():
             before = self.refused.pop(key, None)
@@ -213,15 +247,16 @@ class _Messages:
         self._lease_s, self._kind = lease_s, kind
         self._known: dict[tuple[int, int, int], bytearray] = {}
 
-    def of(self, address: SharedAddress) -> bytearray:
-        """Return a message of its own for an address."""
+    def of(self, address: SharedAddress, peer: str = "") -> bytearray:
+        """Return a message of its own for an address, which may have a point-to-point peer."""
         interface = address.interface
         key = (interface.version, interface.network.prefixlen, address.index)
         if key not in self._known:
             self._known[key] = _message(address, self._lease_s, self._kind)
         message, packed = bytearray(self._known[key]), interface.ip.packed
-        for at in (_LOCAL_AT, _LOCAL_AT + len(packed) + 4):
-            message[at : at + len(packed)] = packed
+        other = ip_address(peer).packed if peer else packed
+        for at, end in ((_LOCAL_AT, packed), (_LOCAL_AT + len(packed) + 4, other)):
+            message[at : at + len(end)] = end
         return message
 
 
@@ -249,12 +284,12 @@ def _route(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
     message["family"] = socket.AF_INET if route.destination.version == 4 else socket.AF_INET6
     message["dst_len"] = route.destination.prefixlen
     message["table"] = _MAIN_TABLE
-    message["proto"] = ROUTE_PROTOCOL
-    message["scope"] = 0
+    message["proto"] = ROUTE_PROTOCOL if route.via else FALLBACK_PROTOCOL
+    message["scope"] = 0 if route.via else _SCOPE_LINK
     message["type"] = _UNICAST
-    message["attrs"] = [
-        ("RTA_GATEWAY", str(route.via)), ("RTA_OIF", route.index), ("RTA_PRIORITY", ROUTE_METRIC),
-    ]
+    message["attrs"] = [("RTA_OIF", route.index), ("RTA_PRIORITY", ROUTE_METRIC if route.via else FALLBACK_METRIC)]
+    if route.via:
+        message["attrs"].append(("RTA_GATEWAY", str(route.via)))
     if route.destination.prefixlen:
         message["attrs"].append(("RTA_DST", str(route.destination.network_address)))
     if kind == RTM_NEWROUTE:

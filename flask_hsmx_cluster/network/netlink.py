@@ -11,6 +11,7 @@ import ctypes
 import os
 import socket
 import struct
+import sys
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -23,6 +24,7 @@ from .messages import (
     NLMSG_ERROR,
     RTM_GETADDR,
     RTM_GETLINK,
+    RTM_GETROUTE,
     RTM_NEWADDR,
     AddressMessage,
     LinkMessage,
@@ -42,10 +44,13 @@ _SO_ATTACH_FILTER, _SO_DETACH_FILTER = 26, 27
 _ATTRIBUTE = struct.Struct("=HH")
 _ADDRESS = struct.Struct("=BBBBI")
 _LINK = struct.Struct("=BxHiII")
-_IFLA_ADDRESS, _IFLA_IFNAME = 1, 3
+_ROUTE = struct.Struct("=BB5xB4x")
+_RTA_DST, _RTA_OIF, _RTN_LOCAL = 1, 4, 2
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_LINKINFO, _IFLA_INFO_SLAVE_KIND = 1, 3, 18, 4
 _IFF_UP, _IFF_LOWER_UP = 0x1, 0x10000
 _LIFETIMES = struct.Struct("=II")
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO = 1, 2, 6
+_IFA_F_PERMANENT = 0x80
 _FOREVER = 0xFFFFFFFF
 
 
@@ -54,12 +59,28 @@ class KernelAddress(NamedTuple):
 
     :param device: number of the device that carries it.
     :param valid_s: remaining lifetime, s; None for ever.
+    :param peer: the other end, if it is a point-to-point address.
     """
 
     device: int
     address: str
     prefixlen: int
     valid_s: int | None
+    peer: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.address}/{self.prefixlen}"
+
+
+class KernelRoute(NamedTuple):
+    """The way to an address.
+
+    :param device: number of the device by which packets leave; 0 if they are discarded.
+    :param local: the address is this machine's.
+    """
+
+    device: int
+    local: bool = False
 
 
 class KernelLink(NamedTuple):
@@ -68,12 +89,14 @@ class KernelLink(NamedTuple):
     :param device: its number.
     :param mac: b"" if it has none.
     :param carrier: up, and something is plugged in.
+    :param part_of: the kind of device that takes its frames, such as "bridge" or "bond"; "" if none does.
     """
 
     device: int
     name: str
     mac: bytes
     carrier: bool
+    part_of: str = ""
 
 
 def encode(message: Any, kind: int, flags: int) -> bytearray:
@@ -202,6 +225,24 @@ class RequestSocket:
         found = (kernel_address(body) for body in self._bodies(AddressMessage(), RTM_GETADDR))
         return [address for address in found if address]
 
+    def route_to(self, address: bytes) -> KernelRoute:
+        """Return the way that the kernel's rules and routes choose for a packed address.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        self._sequence = (self._sequence + 1) & 0x7FFFFFFF
+        family = socket.AF_INET if len(address) == 4 else socket.AF_INET6
+        asked = _ROUTE.pack(family, 8 * len(address), 0) + _ATTRIBUTE.pack(4 + len(address), _RTA_DST) + address
+        header = _HEADER.pack(_HEADER.size + len(asked), RTM_GETROUTE, NLM_F_REQUEST, self._sequence, 0)
+        try:
+            self._socket.send(header + asked)
+            while True:
+                for kind, sequence, body in messages(self._socket.recv(_RECEIVE)):
+                    if sequence == self._sequence:
+                        return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
+        except OSError as error:
+            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+
     def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
         for data, offset in self._dumped(message, kind):
             (length,) = _SEQUENCE.unpack_from(data, offset)
@@ -220,7 +261,16 @@ def kernel_link(body: memoryview) -> KernelLink | None:
         return None
     told = attributes(body[_LINK.size :])
     name = told.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
-    return KernelLink(index, name, told.get(_IFLA_ADDRESS, b""), carrier_of(flags))
+    info = attributes(memoryview(told.get(_IFLA_LINKINFO, b"")))
+    master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
+    part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
+    return KernelLink(index, name, told.get(_IFLA_ADDRESS, b""), carrier_of(flags), part_of)
+
+
+def _kernel_route(body: memoryview) -> KernelRoute:
+    _family, _prefixlen, kind = _ROUTE.unpack_from(body)
+    device = attributes(body[_ROUTE.size :]).get(_RTA_OIF, b"")
+    return KernelRoute(int.from_bytes(device, sys.byteorder), kind == _RTN_LOCAL)
 
 
 def kernel_address(body: memoryview) -> KernelAddress | None:
@@ -228,11 +278,13 @@ def kernel_address(body: memoryview) -> KernelAddress | None:
     family, prefixlen, _flags, _scope, index = _ADDRESS.unpack_from(body)
     told = attributes(body[_ADDRESS.size :])
     try:
-        text = socket.inet_ntop(family, told.get(_IFA_LOCAL) or told[_IFA_ADDRESS])
+        local = told.get(_IFA_LOCAL) or told[_IFA_ADDRESS]
+        text = socket.inet_ntop(family, local)
+        peer = "" if told.get(_IFA_ADDRESS, local) == local else socket.inet_ntop(family, told[_IFA_ADDRESS])
     except (KeyError, ValueError, OSError):
         return None
     _preferred, valid = _LIFETIMES.unpack_from(told.get(_IFA_CACHEINFO, b"\xff" * 8))
-    return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid)
+    return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)
 
 
 def attributes(body: memoryview) -> dict[int, bytes]:
@@ -275,15 +327,21 @@ class MonitorSocket:
         self._socket.close()
 
     def hear_additions(self, on: bool) -> None:
-        """Hear of added addresses, or not: a renewal is told like an addition, and who renews a thousand twice a
-        second would hear of nothing but himself (rule 18)."""
+        """Hear of all added addresses, or of permanent ones only: the kernel tells each renewal like an addition."""
         if on:
             # The kernel has no program to detach where none was attached: that is no failure.
             with contextlib.suppress(OSError):
                 self._socket.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
             return
         kind = int.from_bytes(struct.pack("=H", RTM_NEWADDR), "big")  # the filter's machine is a big-endian one
-        program = ((0x28, 0, 0, 4), (0x15, 0, 1, kind), (0x06, 0, 0, 0), (0x06, 0, 0, 0xFFFFFFFF))
+        program = (
+            (0x28, 0, 0, 4),  # load the message's type
+            (0x15, 0, 3, kind),  # no added address: accept
+            (0x30, 0, 0, _HEADER.size + 2),  # load its flags
+            (0x45, 1, 0, _IFA_F_PERMANENT),  # accept
+            (0x06, 0, 0, 0),  # drop
+            (0x06, 0, 0, 0xFFFFFFFF),  # accept
+        )
         code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in program))
         head = struct.pack("@HP", len(program), ctypes.addressof(code))
         self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)

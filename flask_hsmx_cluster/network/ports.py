@@ -142,9 +142,10 @@ def write_sysctl(path: Path, value: str) -> None:
         ) from error
 
 
-def forwards_ipv6(name: str) -> bool | None:
-    """Return whether the port forwards IPv6: then its advertisements carry the router flag. None: there is no port."""
+def forwards(name: str, version: int) -> bool | None:
+    """Return whether the port forwards IPv4, or IPv6. None: there is no port."""
     try:
-        return Path(f"/proc/sys/net/ipv6/conf/{name}/forwarding").read_text().strip() == "1"
+        with open(f"/proc/sys/net/ipv{version}/conf/{name}/forwarding", "rb", buffering=0) as setting:
+            return setting.read(1) != b"0"
     except OSError:
         return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from ipaddress import ip_interface
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +23,7 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Role, Term
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.network.addresses import Refusal
+from flask_hsmx_cluster.network.addresses import Refusal, SharedAddress
 from flask_hsmx_cluster.network.netlink import KernelAddress
 from flask_hsmx_cluster.network.wire import Frame
 
@@ -58,7 +59,7 @@ class SimulatedLease:
     def __init__(self, machine: Machine, address: str) -> None:
         self.machine, self.address = machine, address
         self.keys = frozenset({(DEVICE, address)})
-        self.addresses = [address]
+        self.addresses = [SharedAddress(ip_interface(address), "lan0", DEVICE)]
         self.refused: dict[tuple[int, str], Refusal] = {}
         self._held = False
 
@@ -79,6 +80,9 @@ class SimulatedLease:
         if machine.trap is not None:
             machine.trap()
         machine.drops()
+
+    def remove(self, copies: list[KernelAddress]) -> None:
+        self.machine.drops()
 
     def _extend(self, lease_s: float | None = None) -> None:
         machine = self.machine

@@ -101,7 +101,7 @@ def port(index: int = 2, told: Advertisement = TOLD) -> AdvertisedPort:
 @pytest.fixture
 def forwarding(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     answer = SimpleNamespace(on=True)
-    monkeypatch.setattr(module, "forwards_ipv6", lambda name: answer.on)
+    monkeypatch.setattr(module, "forwards", lambda name, version: answer.on)
     return answer
 
 

@@ -273,19 +273,17 @@ def address(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]
     return (kind, 0, memoryview(body))
 
 
-@pytest.mark.parametrize(("active", "wrong"), [(True, RTM_DELADDR), (False, RTM_NEWADDR)])
+@pytest.mark.parametrize(("active", "wrong"), [(True, RTM_DELADDR), (True, RTM_NEWADDR), (False, RTM_NEWADDR)])
 def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock, active: bool, wrong: int) -> None:
     core = core_at(clock.now)
     if active:
         core.role, core.renewed_at = Role.ACTIVE, clock.now
     session = session_of(core)
-    session.lease.keys = frozenset((2, f"10.50.0.{at}") for at in range(200))
+    session.reconciler.shared = frozenset(f"10.50.0.{at}" for at in range(200))
     looks: list[int] = []
     session.reconcile = lambda: looks.append(1)  # type: ignore[method-assign]
-    right = RTM_NEWADDR if active else RTM_DELADDR
-    session.netlink([address(right, f"10.50.0.{at}") for at in range(200)])
     malformed = (wrong, 0, memoryview(bytes(8)))
-    session.netlink([address(wrong, "10.99.0.1"), address(wrong, "10.50.0.1", index=9), malformed])
+    session.netlink([address(wrong, "10.99.0.1"), malformed])
     assert looks == []
     session.netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
     assert looks == [1]

@@ -14,7 +14,7 @@ from ipaddress import IPv6Address
 from typing import Any, Protocol
 
 from ...decision.model import NEVER
-from ...network.ports import Port, forwards_ipv6
+from ...network.ports import Port, forwards
 from ...network.router_advertisement import (
     ROUTER_LIFETIME_S,
     Advertisement,
@@ -188,7 +188,7 @@ class Advertiser:
 
     def _advertise(self, port: _Port, wire: Wire, now: float) -> None:
         # Who does not forward is nobody's router, whatever the settings say: guests would lose their packets here.
-        lifetime_s = ROUTER_LIFETIME_S if forwards_ipv6(port.plan.device) else 0
+        lifetime_s = ROUTER_LIFETIME_S if forwards(port.plan.device, 6) else 0
         told = encode(port.told, port.plan.mac, lifetime_s)
         port.problem = wire.send(told, port.plan.source, port.plan.device_index)
         if port.problem:

@@ -40,7 +40,7 @@ _PORT = struct.Struct("!6sB")
 _CAUSE_KINDS = frozenset(CauseKind)
 _MAC_SIZE = 32
 _LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED = 1, 2, 4, 8, 16, 32, 64
-_CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED = 1, 2, 4, 8, 16, 32
+_CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED, _REPLIES, _MUTE = 1, 2, 4, 8, 16, 32, 64, 128
 MOST_CAUSES = 16
 MOST_PORTS = 8
 LONGEST = _HEADER.size + _BODY.size + MOST_CAUSES * _CAUSE.size + MOST_PORTS * _PORT.size + _MAC_SIZE
@@ -306,7 +306,9 @@ def _pack_body(beat: Beat) -> bytes:
                 | _STRANGERS * port.strangers
                 | _PEER_SEEN * port.peer_seen
                 | _UNSEEN * port.unseen
-                | _ANSWERED * port.answered,
+                | _ANSWERED * port.answered
+                | _REPLIES * port.replies
+                | _MUTE * port.mute,
             )
             for port in beat.ports
         ),
@@ -353,6 +355,8 @@ def _parse_body(body: bytes) -> Beat | None:
                     bool(bits & _PEER_SEEN),
                     bool(bits & _UNSEEN),
                     bool(bits & _ANSWERED),
+                    bool(bits & _REPLIES),
+                    bool(bits & _MUTE),
                 )
                 for mac, bits in (
                     _PORT.unpack_from(body, start + causes * _CAUSE.size + i * _PORT.size) for i in range(ports)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from ...errors import NetworkError
 from ...network.addresses import AddressLease, SharedRoute, placed
@@ -55,9 +56,15 @@ def lease_of(
 ) -> AddressLease:
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
+    wanted = plan.shared_of(settings)
+    ours = {one.address.ip for one in wanted}  # a copy that a boot script has set is no own address
+    found = {
+        name: replace(port, addresses=tuple(held for held in port.addresses if held.interface.ip not in ours))
+        for name, port in found.items()
+    }
     shared = [
         placed(one.address, found[one.port], devices[one.port] if one.virtual_mac else None, one.alias)
-        for one in plan.shared_of(settings)
+        for one in wanted
         if one.port in found
     ]
     by_address = {address.interface.ip: address for address in shared}

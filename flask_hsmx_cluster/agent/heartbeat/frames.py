@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from ...network.announce import FrameRequest, Frames, build_frames
-from ...network.ports import Port, forwards_ipv6
+from ...network.ports import Port, forwards
 from ..membership import Membership
 from . import plan
 
@@ -80,7 +80,7 @@ class _Requests:
         self._virtual = plan.virtual_mac_of(membership.settings, port.name)
         # Guests who are told that their router is none forget it; where it is advertised, the advertisement says so.
         advertised = port.name in plan.advertised_of(membership.settings)
-        self._router = advertised or bool(forwards_ipv6(port.name))
+        self._router = advertised or bool(forwards(port.name, 6))
 
     def frames(self, one: plan.Shared) -> FrameRequest:
         mac = self._virtual if one.virtual_mac else self._port.mac

@@ -36,7 +36,9 @@ from .announcer import Announcer
 from .database_hand import DatabaseHand
 from .devices import lease_of, look_for, look_for_one, mac_of, ports_now, remove_virtual_devices, virtual_devices
 from .frames import FrameBook, PortFrames
+from .pinger import Pinger
 from .poll import Poll
+from .reachability import Reachability
 from .reign import ReignMemory
 from .services_hand import ServicesHand, ServicesLink
 from .session import Session, WatchedPort, udp_paths
@@ -96,6 +98,7 @@ class HeartbeatLoop:
         self._stopping = threading.Event()
         self._applying = threading.Lock()
         self._book = FrameBook()
+        self._reachability = Reachability(Pinger())
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
         self._showing: dict[str, Showing] = {}
@@ -263,6 +266,7 @@ class HeartbeatLoop:
         self._poll.close()
         if self._session:
             self._session.close()
+        self._reachability.close()
         self._monitor.close()
         self._requests.close()
 
@@ -271,6 +275,10 @@ class HeartbeatLoop:
         if session is None:
             return
         session.slow_tick(now)
+        if now >= session.reconciler.due_at:
+            session.reconcile()
+        with contextlib.suppress(NetworkError):  # it looks again in a second
+            self._reachability.tick(session)
         self._standing.tick(session.core, degraded_since(session.core), now)
         self._register_session(session)
         if self._maintenance_until is not None and now >= self._maintenance_until:
@@ -282,7 +290,7 @@ class HeartbeatLoop:
         elif session.unasked and now >= self._look_at:
             self._look_at = now + LOOK_EVERY_S
             threading.Thread(target=self._look_for_references, args=(session.membership,), daemon=True).start()
-        for showing in alarms(session, self._showing, now, self._standing.known):
+        for showing in alarms(session, self._showing, now, self._standing.known, self._reachability.alarms):
             self.clerk.record(f"alarm_{showing.key}", showing.severity, showing.text)
 
     def _on_netlink(self) -> None:
@@ -389,7 +397,8 @@ class HeartbeatLoop:
             link = there.get(name)
             session.tell(events.Carrier(name, link is not None and link.carrier))
             session.stale |= (link.device if link else 0) != index
-            session.take_mac(name, link.mac if link else b"")
+            if link is not None:
+                session.take_link(name, link)
         if old is not None:
             self._carry_over(old, session)
         elif core.role is Role.PASSIVE and self._start_adopts is None:
@@ -404,9 +413,10 @@ class HeartbeatLoop:
         gone_routes = [route for route in old.lease.routes if route not in routes]
         if gone or gone_routes:
             AddressLease(self._requests, gone, 2, gone_routes).release()
-        if new.core.role is Role.ACTIVE and new.core.renewed_at is not None:  # else they still wait for data, services
+        if new.holds():
             new.remember_reign(new.core.term)  # an operator may have changed what was asked for
             new.perform([events.Renew(), events.Announce()])
+            new.reconcile()  # new addresses stand last
 
     def _start(self, membership: Membership, lease: AddressLease) -> Start:
         start = start_of(
@@ -446,6 +456,8 @@ class HeartbeatLoop:
         self._forget_sockets(self._session)
         self._session = None
         self._showing.clear()
+        self._reachability.close()
+        self._reachability = Reachability(Pinger())
 
     def _goodbye(self) -> None:
         if self._session:

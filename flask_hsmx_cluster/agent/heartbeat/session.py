@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from ...decision import events
@@ -13,7 +13,7 @@ from ...errors import NetworkError
 from ...network.addresses import AddressLease
 from ...network.clock import boot_time_s
 from ...network.messages import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
-from ...network.netlink import RequestSocket, kernel_address, kernel_link
+from ...network.netlink import KernelLink, RequestSocket, kernel_address, kernel_link
 from ...network.wire import AddressClaim, HeartbeatFrame, PortSocket
 from ..arbiter.hand import ArbiterHand
 from ..clerk import Clerk
@@ -25,6 +25,7 @@ from .datagram import Clone, Codec, Received, Refusal
 from .dismissal import Dismissal
 from .frames import PortFrames
 from .plan import UdpPlan
+from .reconciler import Reconciler
 from .reign import Reign, ReignMemory
 from .services_hand import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, PASSIVE, ServicesHand
 from .transport import EthernetPath, UdpEnds, UdpPath
@@ -35,8 +36,6 @@ PROOF_EVERY_S = 0.01
 CLONE_ANSWER_EVERY_S = 0.2
 #: A clone is recorded at most this often, s.
 CLONE_NOTED_EVERY_S = 60.0
-#: Addresses that are removed, or come back, again and again are recorded this often, and others this often at most, s.
-MENDED_AGAIN_S, MENDED_EVERY_S = 600.0, 10.0
 #: A reference address counts as reached if it was heard within this time, s.
 REFERENCE_FRESH_S = 12.0
 #: A port that is not watched is read this often in a row, once a second: its queue holds no more frames.
@@ -54,6 +53,7 @@ class WatchedPort:
     :param addresses: those that are asked for, and whose answers are evidence.
     :param shared: all shared ones: whoever else uses one of them is in conflict with it.
     :param virtual_mac: the MAC of its addresses, alike on both gateways, or b"" where they have the port's.
+    :param replies: with ``mute``, what the :mod:`.pinger` has found here.
     """
 
     name: str
@@ -64,6 +64,8 @@ class WatchedPort:
     shared: frozenset[str] = frozenset()
     virtual_mac: bytes = b""
     frames: PortFrames = field(default_factory=PortFrames)
+    replies: bool = False
+    mute: bool = False
 
 
 def udp_paths(plans: list[UdpPlan], old: Session | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
@@ -127,13 +129,14 @@ class Session:
         self._proof_sent: dict[str, float] = {}
         self._clone_noted = self.clone_at = float("-inf")
         self._clone_answered: dict[str, float] = {}
-        self._mend_noted, self._mended_last = float("-inf"), ""
+        self.reconciler = Reconciler(self.requests, self.lease, self.clerk)
+        #: The kind of device that a port is part of, by port.
+        self.enslaved: dict[str, str] = {}
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # none has been asked yet: that is no ill health
         self.unasked = False
         self._seen: dict[tuple[str, bytes], float] = {}
         self._kept_macs: dict[str, str] = {}
-        self.mended = 0
         self._told_reserved = 0
         self.renewal_slowest_s = 0.0
 
@@ -144,6 +147,10 @@ class Session:
         if former is not None and not former.quiet:
             found = former
         return found.ends if found is not None and found.ends != ends else None
+
+    def holds(self) -> bool:
+        """Return whether this gateway is active, and its addresses wait for nothing any more."""
+        return self.core.role is Role.ACTIVE and self.core.renewed_at is not None
 
     # Input ----------------------------------------------------------------------------------------------
 
@@ -234,14 +241,15 @@ class Session:
 
     def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
         """Take carrier and address events; mend what is not as it should be."""
-        active = self.core.role is Role.ACTIVE and self.core.renewed_at is not None
-        wrong = False
+        active, wrong = self.holds(), False
         for kind, _sequence, body in messages:
             if kind in (RTM_NEWLINK, RTM_DELLINK):
                 self._link_event(kind, body)
-            elif kind == (RTM_DELADDR if active else RTM_NEWADDR) and not wrong:
-                found = kernel_address(body)
-                wrong = found is not None and (found.device, found.address) in self.lease.keys
+            elif kind in (RTM_NEWADDR, RTM_DELADDR):
+                self.reconciler.due_at = float("-inf")
+                if (active or kind == RTM_NEWADDR) and not wrong:
+                    found = kernel_address(body)
+                    wrong = found is not None and found.address in self.reconciler.shared
         if wrong:  # once, however many there are
             self.reconcile()
 
@@ -255,16 +263,20 @@ class Session:
                 if kind == RTM_DELLINK:
                     self.stale = True
                 else:
-                    self.take_mac(name, link.mac)
+                    self.take_link(name, link)
                 return
         if kind == RTM_NEWLINK and link.name in self.link_index:
             self.stale = True
 
-    def take_mac(self, name: str, mac: bytes) -> None:
-        """Sign a port's new MAC from the next heartbeat on: the kernel uses it already, and new frames take seconds."""
+    def take_link(self, name: str, link: KernelLink) -> None:
+        """Take what the kernel says of a port beside its carrier."""
+        self.enslaved.pop(name, None)
+        if link.part_of:
+            self.enslaved[name] = link.part_of
+        # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
         port = self.watched.get(name) or self.asking.get(name)
-        if port is not None and len(mac) == 6 and mac != port.mac:  # a tunnel has none, or an IP address
-            port.mac = port.wire.mac = mac
+        if port is not None and len(link.mac) == 6 and link.mac != port.mac:  # a tunnel has none, or an IP address
+            port.mac = port.wire.mac = link.mac
             self.stale = True
 
     def start_clean(self) -> None:
@@ -274,46 +286,19 @@ class Session:
 
     def reconcile(self) -> None:
         """Compare the shared addresses in the kernel with what the role demands, and mend the difference."""
-        if self.core.restart.over:
+        core, now = self.core, boot_time_s()
+        if core.restart.over:
             return  # this agent ends, and the addresses have their long lease
+        if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds()):
+            return  # the kernel may have them from this agent's predecessor
+        if self.holds() and core.lapsed(now + 0.05):
+            return  # lapsed, or about to: the core decides, never the reconciler
         try:
-            self._reconcile()
+            if self.reconciler.run(self.holds(), now):
+                self._announce()
         except NetworkError as error:  # the port has just gone: look at everything again
             self.stale = True
             self.clerk.record("mend_failed", "warning", f"A shared address could not be mended: {error.message}")
-
-    def _reconcile(self) -> None:
-        active = self.core.role is Role.ACTIVE and self.core.renewed_at is not None
-        there = {(address.device, address.address) for address in self.requests.addresses()}
-        wanted = self.lease.keys
-        missing = wanted - there - self.lease.refused.keys()  # which each renewal tries again
-        now = boot_time_s()
-        if active and self.core.lapsed(now + 0.05):
-            return  # lapsed, or about to: the core decides, never the reconciler
-        if active and missing:
-            self.lease.hold()
-            if back := missing - self.lease.refused.keys():
-                self._announce()
-                self._mended("a shared address had been removed from the kernel; it was put back", back, now)
-        elif not active and wanted & there:
-            self.lease.release()
-            self._mended(
-                "a shared address was in the kernel of a gateway that is not active; it was removed",
-                wanted & there,
-                now,
-            )
-
-    def _mended(self, text: str, which: Set[tuple[int, str]], now: float) -> None:
-        self.mended += 1
-        what = f"{text} {sorted(which)}"
-        if now - self._mend_noted > (MENDED_AGAIN_S if what == self._mended_last else MENDED_EVERY_S):
-            self._mend_noted, self._mended_last = now, what
-            self.clerk.record(
-                "mended",
-                "warning",
-                text[0].upper() + text[1:],
-                tuple(sorted(str(address) for _index, address in which)),
-            )
 
     # Output ---------------------------------------------------------------------------------------------
 
@@ -404,7 +389,9 @@ class Session:
         return replace(
             beat,
             ports=tuple(
-                replace(report, mac=self.watched[name].mac) if name in self.watched else report
+                replace(report, mac=port.mac, replies=port.replies, mute=port.mute)
+                if (port := self.watched.get(name))
+                else report
                 for name, report in zip(self.core.plan.ports, beat.ports, strict=True)
             ),
         )

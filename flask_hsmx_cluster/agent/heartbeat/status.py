@@ -62,12 +62,15 @@ class Showing:
         return {**told, "since_s": round(now - self.since, 1)}
 
 
-def alarms(session: Session, showing: dict[str, Showing], now: float, known: DataStanding) -> list[Showing]:
+def alarms(
+    session: Session, showing: dict[str, Showing], now: float, known: DataStanding, others: Iterable[Showing] = ()
+) -> list[Showing]:
     """Bring ``showing`` up to date; return what was raised or cleared, for the event log. Each is told once.
 
     :param known: how this gateway's data stands beside the other one's.
+    :param others: alarms that were found elsewhere in the loop.
     """
-    return brought_up_to_date(showing, _present(session, now, known), now)
+    return brought_up_to_date(showing, (*_present(session, now, known), *others), now)
 
 
 def brought_up_to_date(showing: dict[str, Showing], alarms: Iterable[Showing], now: float) -> list[Showing]:
@@ -153,9 +156,16 @@ def _present(session: Session, now: float, known: DataStanding) -> Iterator[Show
             f"This gateway's kernel refuses {address}{more}: {refused[device, address].why}.",
             "Look on both gateways whether IPv6, for example, is turned off on a port.",
         )
+    if stray := session.reconciler.lasting_stray(now):
+        yield Showing(
+            "stray",
+            "critical",
+            f"Something on this gateway sets the shared address {stray} again and again: both gateways may answer.",
+            "Take the address out of this gateway's own network settings and scripts.",
+        )
     if session.lease.route_problem and core.role is Role.ACTIVE:
         yield Showing(
-            "routes", "warning", f"Shared routes: {session.lease.route_problem}.", "Look at their routers' addresses."
+            "routes", "critical", f"Shared routes: {session.lease.route_problem}.", "Look at their routers' addresses."
         )
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
         yield Showing(
@@ -334,7 +344,7 @@ def snapshot(
         "counters": {
             **{refusal.value: 0 for refusal in _refusals()},
             **session.codec.counters,
-            "mended": session.mended,
+            "mended": session.reconciler.mended,
             "events_dropped": dropped,
             "renewal_slowest_us": int(session.renewal_slowest_s * 1e6),
         },

@@ -9,7 +9,7 @@ from ...errors import Finding
 from ...network.clock import boot_time_s
 from ...network.managers import Manager, find_managers
 from ...network.netlink import RequestSocket
-from ...network.ports import forwards_ipv6, read_ports
+from ...network.ports import forwards, read_ports
 from ...settings.model import Settings
 from ..heartbeat import plan
 
@@ -77,7 +77,7 @@ def check_managers(managers: Sequence[Manager], routes: bool) -> Iterator[Findin
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
     """Would this gateway forward what guests send it because of its router advertisements?"""
     for name in plan.advertised_of(settings):
-        if forwards_ipv6(name) is False:
+        if forwards(name, 6) is False:
             yield Finding(
                 "not_forwarding",
                 f"{name} does not forward IPv6: guests there are told that this gateway is no router.",

@@ -1,0 +1,83 @@
+"""Compares the kernel's addresses with what the role demands, and mends the difference."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+
+from ...network import drift
+from ...network.addresses import AddressLease
+from ...network.netlink import KernelAddress, RequestSocket
+from ..clerk import Clerk
+
+#: The kernel tells an active gateway nothing of addresses that come with a lifetime: it compares this often, s.
+INTERVAL_S = 10.0
+#: The same repair is recorded this often at most, and any repair this often, s.
+SAME_EVENT_INTERVAL_S, EVENT_INTERVAL_S = 600.0, 10.0
+#: Copies that are found so many times within this time, s, are somebody's lasting work.
+RETURNS, RETURNS_WITHIN_S = 3, 30.0
+
+
+class Reconciler:
+    """Keeps the shared addresses on the active gateway, in their order, and every copy of them off both gateways."""
+
+    def __init__(self, requests: RequestSocket, lease: AddressLease, clerk: Clerk) -> None:
+        self._requests, self._lease, self._clerk = requests, lease, clerk
+        self.shared = frozenset(text for _device, text in lease.keys)
+        #: The machine's other addresses at the last comparison.
+        self.own: list[KernelAddress] = []
+        self.due_at = float("-inf")
+        self.mended = 0
+        self._recorded_at, self._recorded = float("-inf"), ""
+        self._stray, self._strays_at = "", deque[float](maxlen=RETURNS)
+
+    def run(self, active: bool, now: float) -> bool:
+        """Compare and mend. Return whether an address has come back, and is to be announced.
+
+        :raises NetworkError: the kernel refused.
+        """
+        lease = self._lease
+        self.due_at = now + INTERVAL_S
+        held = self._requests.addresses()
+        self.own = [copy for copy in held if copy.address not in self.shared]
+        if strays := drift.strays(lease.addresses, held, active):
+            held = self._remove(strays, active, now)
+        if not active:
+            return False
+        # Each renewal tries the refused ones again.
+        if missing := lease.keys - {(copy.device, copy.address) for copy in held} - lease.refused.keys():
+            lease.hold()
+            held = self._requests.addresses()
+        if ahead := drift.out_of_order(lease.addresses, held):
+            lease.remove(ahead)
+            lease.hold()
+        if back := missing - lease.refused.keys():
+            self._record(
+                "A shared address had been removed from the kernel; it was put back", (key[1] for key in back), now
+            )
+        return bool(back)
+
+    def lasting_stray(self, now: float) -> str:
+        """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
+        return self._stray if sum(now - at < RETURNS_WITHIN_S for at in self._strays_at) == RETURNS else ""
+
+    def _remove(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
+        """Remove copies, and return what the kernel has then."""
+        self._stray, self.due_at = str(strays[0]), now
+        self._strays_at.append(now)
+        if not active:
+            self._lease.release()  # with its routes and virtual MACs
+        self._lease.remove(strays)
+        held = self._requests.addresses()
+        if gone := set(strays) - set(held):
+            where = "a second time" if active else "of a gateway that is not active"
+            self._record(f"A shared address was in the kernel {where}; it was removed", map(str, gone), now)
+        return held
+
+    def _record(self, text: str, addresses: Iterable[str], now: float) -> None:
+        self.mended += 1
+        evidence = tuple(sorted(addresses))
+        what = f"{text} {evidence}"
+        if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
+            self._recorded_at, self._recorded = now, what
+            self._clerk.record("mended", "warning", text, evidence)

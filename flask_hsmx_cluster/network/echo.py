@@ -1,0 +1,108 @@
+"""Asks an address for an answer as a guest does: by a ping, or by the first packet of a connection to the portal.
+
+Questions and answers pass by this machine's routes and packet rules. So silence is the fault of who was asked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import secrets
+import socket
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
+_SOL_PACKET, _PACKET_IGNORE_OUTGOING, _SO_ATTACH_FILTER = 263, 23, 26
+_PORTAL_PORT = 80
+#: Above the ports that Linux hands out.
+_SOURCE_PORT = 61999
+#: Where an answer has the token: an echo's id and number, or what TCP acknowledges; after an IPv4 or IPv6 header.
+_TOKEN_AT = (24, 28, 44, 48)
+_MAX_ANSWERS = 512
+
+
+@dataclass(frozen=True)
+class Question:
+    """Who asks whom on which port. Addresses and MACs are packed."""
+
+    port: str
+    source: bytes
+    source_mac: bytes
+    target: bytes
+    target_mac: bytes
+
+
+class EchoSocket:
+    """One packet socket for all ports. Only answers to its own questions come up.
+
+    :raises OSError: CAP_NET_RAW is missing.
+    """
+
+    def __init__(self) -> None:
+        self._token = 1 + secrets.randbelow(2**32 - 1)
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
+        self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+        # Classic BPF: load a word, and accept the packet if it is the token.
+        program = [line for at in _TOKEN_AT for line in ((0x20, 0, 0, at), (0x15, 0, 1, self._token), (0x06, 0, 0, 64))]
+        program.append((0x06, 0, 0, 0))
+        code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in program))
+        head = struct.pack("@HP", len(program), ctypes.addressof(code))
+        self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+        self.answers()  # what has come before the filter
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def ask(self, question: Question, insist: bool) -> bool:
+        """Send a ping; False if the port does not take it.
+
+        :param insist: tell our MAC first, and try the portal, too: a firewall may drop pings.
+        """
+        try:
+            for ethertype, packet in _packets(question, self._token, insist):
+                self._socket.sendto(packet, (question.port, ethertype, 0, 0, question.target_mac))
+        except OSError:
+            return False
+        return True
+
+    def answers(self) -> set[bytes]:
+        """Return the addresses that have answered since the last call."""
+        found = set()
+        with contextlib.suppress(OSError):
+            for _ in range(_MAX_ANSWERS):
+                packet = self._socket.recv(64)
+                found.add(packet[12:16] if packet[:1] == b"\x45" else packet[8:24])
+        return found
+
+
+def _packets(question: Question, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
+    ipv4 = len(question.target) == 4
+    if insist and ipv4:
+        request = struct.pack("!HHBBH", 1, _ETH_IPV4, 6, 4, 1)
+        yield _ETH_ARP, request + question.source_mac + question.source + bytes(6) + question.target
+    elif insist:
+        solicitation = struct.pack("!B7x16sBB6s", 135, question.target, 1, 1, question.source_mac)
+        yield _ip(question, socket.IPPROTO_ICMPV6, solicitation)
+    protocol, echo = (socket.IPPROTO_ICMP, 8) if ipv4 else (socket.IPPROTO_ICMPV6, 128)
+    yield _ip(question, protocol, struct.pack("!B3xI", echo, token))
+    if insist:
+        syn = struct.pack("!HHI4xBBH4x", _SOURCE_PORT, _PORTAL_PORT, token - 1, 5 << 4, 0x02, 1024)
+        yield _ip(question, socket.IPPROTO_TCP, syn)
+
+
+def _ip(question: Question, protocol: int, payload: bytes) -> tuple[int, bytes]:
+    """Return the EtherType and the packet, with its checksums."""
+    ends = question.source + question.target
+    pseudo_header = b"" if protocol == socket.IPPROTO_ICMP else ends + struct.pack("!HH", protocol, len(payload))
+    payload = _with_checksum(payload, 16 if protocol == socket.IPPROTO_TCP else 2, pseudo_header)
+    if len(question.target) == 16:
+        return _ETH_IPV6, struct.pack("!IHBB", 6 << 28, len(payload), protocol, 255) + ends + payload
+    header = struct.pack("!BxH4xBB2x", 0x45, 20 + len(payload), 64, protocol) + ends
+    return _ETH_IPV4, _with_checksum(header, 10) + payload
+
+
+def _with_checksum(data: bytes, at: int, before: bytes = b"") -> bytes:
+    checksum = -int.from_bytes(before + data) % 0xFFFF  # the ones' complement of the sum of all words (RFC 1071)
+    return data[:at] + checksum.to_bytes(2) + data[at + 2 :]
