@@ -234,7 +234,7 @@ BEGIN
         INSERT INTO hsmx_cluster.commit_check VALUES (0);
         noted := pg_catalog.set_config('hsmx_cluster.to_be_checked', 'yes', true);  -- faster than PERFORM
     END IF;
-    RETURN NULL;
+    RETURN NEW;  -- null here, and no expression that each transaction has to prepare
 END
 $$;
 
@@ -323,7 +323,7 @@ BEGIN
     -- What an expression takes is its preparation, once for each transaction: nearly all are done with this one.
     IF pg_catalog.current_query() OPERATOR(pg_catalog.=) ANY ({_COMMITS}) AND {_WAITS} AND {_JUST_SEEN}
     THEN
-        RETURN NULL;
+        RETURN OLD;  -- null, as in guard()
     END IF;
     -- Whatever server, database, role or session have set: shared data is acknowledged when both gateways have it.
     IF pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.<>) ALL (ARRAY['on', 'remote_apply']) THEN
