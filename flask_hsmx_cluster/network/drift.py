@@ -34,7 +34,7 @@ def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress])
     with_network = {copy.device for copy in held if "." in copy.address and copy.prefixlen < 32}
     first: dict[tuple[int, IPv4Network | None], Key] = {}
     main: list[tuple[IPv4Network, Key]] = []
-    ahead: list[int] = []
+    ahead: set[Key] = set()
     for address in shared:
         network = address.interface.network
         if not isinstance(network, IPv4Network) or address.key not in places:
@@ -43,8 +43,8 @@ def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress])
             continue
         leader = first.setdefault((address.index, network if network.prefixlen < 32 else None), address.key)
         rivals = [leader, *(key for other, key in main if key[0] == address.index and other.overlaps(network))]
-        if any(places[address.key] < places[key] for key in rivals):
-            ahead.append(places[address.key])
+        if any(key in ahead or places[address.key] < places[key] for key in rivals):
+            ahead.add(address.key)
         if leader == address.key and not address.alias:
             main.append((network, leader))
-    return [held[place] for place in sorted(ahead)]
+    return [held[place] for key, place in places.items() if key in ahead]

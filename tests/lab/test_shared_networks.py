@@ -126,8 +126,92 @@ def test_what_somebody_removes_comes_back(lab: Lab) -> None:
 
 def test_what_somebody_adds_on_the_passive_is_removed(lab: Lab) -> None:
     passive = lab.other(wait_for_roles(lab))
-    passive.namespace.ip(f"addr add {ALIAS}/32 dev lan0", f"addr add {GUESTS}/16 dev lan1")
-    assert within(2, lambda: not held(passive))
+    passive.namespace.ip(f"addr add {ALIAS}/32 dev lan0", f"addr add {GUESTS}/24 dev lan1")
+    wait_until(lambda: not held(passive))
+
+
+def test_a_lasting_copy_on_the_active_is_removed(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    active.namespace.ip(f"addr add {GUESTS}/24 dev lan1")
+    wait_until(lambda: f"{GUESTS}/24" not in active.namespace.run("ip", "addr"))
+    assert held(active) == list(ALL)
+
+
+DROP = (
+    "add table inet fault; add chain inet fault in {{ type filter hook input priority 0; }}; "
+    "add rule inet fault in {} drop"
+)
+UNDROP = "nft delete table inet fault"
+
+
+def alarm_keys(gateway: Gateway) -> set[str]:
+    return {alarm["key"] for alarm in gateway.call("status")["alarms"]}
+
+
+@pytest.mark.parametrize(
+    ("fault", "repair", "alarm"),
+    [
+        ("nft " + DROP.format("ip daddr 10.0.0.100"), UNDROP, "unreachable_lan0"),
+        *(
+            pytest.param(*case, marks=pytest.mark.thorough)
+            for case in (
+                ("nft " + DROP.format("ip6 daddr fd00:0:0:1::100"), UNDROP, "unreachable_lan0"),
+                ("ip rule add to 10.5.0.0/16 blackhole", "ip rule del to 10.5.0.0/16", "unreachable_lan1"),
+                ("ip route replace 10.5.0.0/16 via 10.0.0.254", "ip route del 10.5.0.0/16", "unreachable_lan1"),
+                ("ip link add br0 type bridge && ip link set lan1 master br0", "ip link del br0", "enslaved_lan1"),
+            )
+        ),
+    ],
+    ids=["firewall", "firewall6", "rule", "route", "bridge"],
+)
+def test_a_gateway_that_answers_no_guest_hands_over(lab: Lab, fault: str, repair: str, alarm: str) -> None:
+    active = wait_for_roles(lab)
+    time.sleep(3)  # silence counts only after an answer
+    with watching(lab) as wait:
+        for command in fault.split(" && "):
+            active.namespace.run(*command.split())
+        try:
+            wait_until(lambda: lab.other(active).role() == "active")
+            wait(time.monotonic())
+            wait_until(lambda: alarm in alarm_keys(active))
+        finally:
+            active.namespace.run(*repair.split())
+    wait_until(lambda: active.call("status")["readiness"]["ready"])
+    wait_for_roles(lab).call("failover")  # ends the wait after a move for health
+    wait_until(lambda: alarm not in alarm_keys(active))
+
+
+@pytest.mark.thorough
+def test_neither_dropped_pings_nor_the_askers_own_firewall_move_the_role(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    time.sleep(3)
+    active.namespace.run("nft", DROP.format("icmp type echo-request"))
+    active.namespace.run("nft", DROP.format("icmpv6 type echo-request"))
+    lab.other(active).namespace.run("nft", DROP.format("iifname lan0"))
+    active.namespace.ip("neigh flush dev lan0")
+    try:
+        time.sleep(15)
+        assert active.role() == "active" and "unreachable_lan0" not in alarm_keys(active)
+    finally:
+        for gateway in lab.gateways:
+            gateway.namespace.run(*UNDROP.split())
+
+
+@pytest.mark.thorough
+def test_a_firewall_that_both_have_is_an_alarm_and_moves_the_role_once(lab: Lab) -> None:
+    other = lab.other(wait_for_roles(lab))
+    time.sleep(3)
+    for gateway in lab.gateways:
+        gateway.namespace.run("nft", DROP.format("ip daddr 10.0.0.100"))
+    try:
+        wait_until(lambda: "unreachable_lan0" in alarm_keys(other))
+        time.sleep(70)  # longer than the wait after a move
+        assert other.role() == "active"
+    finally:
+        for gateway in lab.gateways:
+            gateway.namespace.run(*UNDROP.split())
+    wait_until(lambda: "unreachable_lan0" not in alarm_keys(other))
+    wait_for_roles(lab).call("failover")
 
 
 def test_changed_settings_take_and_give_without_a_gap_for_the_rest(lab: Lab) -> None:

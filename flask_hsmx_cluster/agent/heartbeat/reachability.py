@@ -31,6 +31,8 @@ class Reachability:
         self._networks = deque[SharedAddress]()
         #: What is wrong with a network; None where that was seen once only: a route may just be replaced.
         self._faults: dict[SharedAddress, tuple[str, str] | None] = {}
+        #: What guests suffered from when this gateway served last, by port: a passive one cannot see its end.
+        self._last_faults: dict[str, tuple[str, str]] = {}
         self._has_forwarded: set[tuple[str, int]] = set()
 
     def close(self) -> None:
@@ -49,10 +51,16 @@ class Reachability:
             self._take_own_addresses(session)
         self._pinger.tick(session, self._sources)
         self._look_at_networks(session)
+        if session.holds():
+            self._last_faults = self._present_faults(session)
         found = dict(self._findings(session))
         self.alarms = list(found.values())
         core = session.core
-        ill = {Cause(kind, core.plan.ports.index(port)) for kind, port in found if port in core.plan.ports}
+        ill = {
+            Cause(kind, core.plan.ports.index(port))
+            for (kind, port), alarm in found.items()
+            if port in core.plan.ports and alarm.severity == "critical"
+        }
         before = {cause for cause in core.health.causes if cause.kind in (CauseKind.ENSLAVED, CauseKind.UNREACHABLE)}
         for cause in sorted(ill | before):
             session.tell(events.HealthReport(cause, cause in ill))
@@ -100,8 +108,8 @@ class Reachability:
             )
         return None
 
-    def _findings(self, session: Session) -> Iterator[tuple[tuple[CauseKind, str], Showing]]:
-        """Yield alarms by cause and port."""
+    def _present_faults(self, session: Session) -> dict[str, tuple[str, str]]:
+        """Return text and remedy by port."""
         core = session.core
         heard = core.peer_at is not None and core.now - core.peer_at < core.plan.timing.path_down_s
         faults = {
@@ -111,12 +119,22 @@ class Reachability:
                 "restart both agents.",
             )
             for port, report in zip(core.plan.ports, core.peer_ports(), strict=False)
-            if report.mute and heard and session.holds()
+            if report.mute and heard
         }
         faults |= {address.port: fault for address, fault in self._faults.items() if fault}
-        for port, fault in faults.items():
-            if port not in session.enslaved:
-                yield (CauseKind.UNREACHABLE, port), Showing(f"unreachable_{port}", "critical", *fault)
+        return {port: fault for port, fault in faults.items() if port not in session.enslaved}
+
+    def _findings(self, session: Session) -> Iterator[tuple[tuple[CauseKind, str], Showing]]:
+        """Yield alarms by cause and port."""
+        for port, (text, remedy) in self._last_faults.items():
+            key = f"unreachable_{port}"
+            if session.holds():
+                yield (CauseKind.UNREACHABLE, port), Showing(key, "critical", text, remedy)
+            elif port in session.link_index:
+                yield (CauseKind.UNREACHABLE, port), Showing(
+                    key, "warning", f"Found while this gateway was active: {text}",
+                    f"{remedy} Then fail over to this gateway: only that shows whether it is mended.",
+                )  # fmt: skip
         for port, kind in session.enslaved.items():
             if any(address.port == port for address in session.lease.addresses):
                 yield (CauseKind.ENSLAVED, port), Showing(

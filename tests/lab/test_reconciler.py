@@ -1,0 +1,143 @@
+"""Against a real kernel, without agents: copies of shared addresses, their order, their routes, and who answers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from ipaddress import ip_address, ip_interface
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.agent.heartbeat.devices import mac_of, ports_now
+from flask_hsmx_cluster.agent.heartbeat.reconciler import Reconciler
+from flask_hsmx_cluster.network.addresses import AddressLease, placed
+from flask_hsmx_cluster.network.echo import EchoSocket, Question
+from flask_hsmx_cluster.network.netlink import KernelRoute, RequestSocket
+from flask_hsmx_cluster.network.ports import prepare_port
+from sample_app.lab import Lab
+
+from .hotel import wait_until
+
+
+class Machine:
+    """Two fresh ports, ``guests`` and ``other``, in a gateway's namespace."""
+
+    def __init__(self, namespace, requests):
+        self.ip, self.run, self.requests, self.events = namespace.ip, namespace.run, requests, []
+        self.ip("link add guests type veth peer name other", "link set guests up", "link set other up")
+        prepare_port("guests")
+
+    def share(self, address, *aliases):
+        self.port = next(port for port in ports_now() if port.name == "guests")
+        shared = [placed(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
+        self.lease = AddressLease(self.requests, shared, 600)
+        clerk = SimpleNamespace(record=lambda *event: self.events.append(event))
+        self.reconciler = Reconciler(self.requests, self.lease, clerk)
+
+    def addresses(self, port="guests"):
+        (found,) = json.loads(self.run("ip", "-j", "addr", "show", port))
+        return [f"{held['local']}/{held['prefixlen']}" for held in found["addr_info"] if held["scope"] == "global"]
+
+    def route_to(self, address):
+        return self.requests.route_to(ip_address(address).packed)
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with Lab() as lab:
+        yield lab
+
+
+@pytest.fixture
+def machine(lab: Lab) -> Iterator[Machine]:
+    with lab.a.namespace.entered(), closing(RequestSocket()) as requests:
+        yield Machine(lab.a.namespace, requests)
+    lab.a.namespace.ip("link del guests")
+
+
+@pytest.mark.parametrize("active", [False, True])
+@pytest.mark.parametrize(
+    ("shared", "copy"),
+    [
+        ("192.0.2.1/24", "192.0.2.1/16 dev guests"),
+        ("192.0.2.1/24", "192.0.2.1/32 dev guests label guests:0"),
+        ("192.0.2.1/24", "192.0.2.1 peer 192.0.2.9 dev guests"),
+        ("192.0.2.1/24", "192.0.2.1/24 dev other valid_lft 600 preferred_lft 600"),
+        ("2001:db8::1/64", "2001:db8::1/48 dev guests nodad"),
+        ("2001:db8::1/64", "2001:db8::1/64 dev other nodad"),
+    ],
+)
+def test_a_copy_is_removed_whoever_set_it(machine: Machine, shared: str, copy: str, active: bool) -> None:
+    machine.share(shared)
+    machine.ip(f"addr add {copy}", "addr add 192.0.2.77/24 dev other")
+    if active:
+        machine.lease.hold()
+    machine.reconciler.run(active, 0.0)
+    assert machine.addresses() == [shared] * active
+    assert machine.addresses("other") == ["192.0.2.77/24"], "nothing else goes with it"
+    assert "it was removed" in machine.events[0][2]
+
+
+def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None:
+    machine.share("192.0.2.1/24")
+    machine.ip("addr add 192.0.2.1 peer 198.51.100.1 dev other")
+    machine.reconciler.run(True, 0.0)
+    assert machine.addresses("other") == ["192.0.2.1/32"]
+
+
+def test_a_copy_that_keeps_coming_back_is_named(machine: Machine) -> None:
+    machine.share("192.0.2.1/24")
+    for now in range(3):
+        assert not machine.reconciler.lasting_stray(now)
+        machine.ip("addr add 192.0.2.1/16 dev guests")
+        machine.reconciler.run(False, now)
+    assert (machine.reconciler.lasting_stray(3), machine.reconciler.lasting_stray(60)) == ("192.0.2.1/16", "")
+
+
+@pytest.mark.parametrize(("length", "alias_length"), [(24, 24), (32, 32), (24, 28), (28, 24)])
+def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length: int, alias_length: int) -> None:
+    shared = [f"192.0.2.2/{length}", f"192.0.2.10/{alias_length}", f"192.0.2.11/{alias_length}"]
+    machine.share(*shared)
+    machine.lease.hold()
+    machine.ip(f"addr del {shared[0]} dev guests")
+    assert machine.reconciler.run(True, 0.0)
+    assert machine.addresses() == shared
+
+
+@pytest.mark.parametrize(("network", "length"), [("192.0.2.", 24), ("2001:db8::", 64)])
+def test_guests_have_a_route_without_the_own_address(machine: Machine, network: str, length: int) -> None:
+    own, guest = f"{network}2/{length} dev guests", f"{network}50"
+    machine.ip(f"addr add {own}")
+    machine.share(f"{network}1/{length}")
+    machine.lease.hold()
+    machine.ip(f"addr del {own}")
+    assert machine.route_to(guest).device == machine.port.index
+    machine.ip(f"route del {network}0/{length}")
+    machine.lease.renew()
+    assert machine.route_to(guest).device == machine.port.index
+    machine.lease.release()
+    assert machine.route_to(guest).device != machine.port.index
+
+
+def test_the_kernel_tells_of_discarding_routes_and_of_bridges(machine: Machine) -> None:
+    machine.ip("route add blackhole 198.51.100.0/24", "link add br0 type bridge", "link set guests master br0")
+    assert machine.route_to("198.51.100.1") == KernelRoute(0) and machine.route_to("10.0.0.1").local
+    links = machine.requests.carriers()
+    assert [links[name].part_of for name in ("guests", "other", "br0")] == ["bridge", "", ""]
+
+
+@pytest.mark.parametrize("dropped", ["meta l4proto tcp", "pings"])
+@pytest.mark.parametrize(("source", "target"), [("10.0.0.222", "10.0.0.50"), ("fd00:0:0:1::222", "fd00:0:0:1::50")])
+def test_a_ping_or_the_portal_answers_without_the_askers_kernel(lab: Lab, source, target, dropped) -> None:
+    rules = "icmp type echo-request drop; icmpv6 type echo-request" if dropped == "pings" else dropped
+    chain = f"chain in {{ type filter hook input priority 0; {rules} drop; }}"
+    lab.client.run("nft", f"flush ruleset; table inet test {{ {chain}; }}")
+    macs = []
+    for namespace in (lab.b.namespace, lab.client):
+        with namespace.entered():
+            macs += [mac_of(port) for port in ports_now() if port.name == "lan0"]
+    question = Question("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
+    with lab.b.namespace.entered(), closing(EchoSocket()) as echo:
+        wait_until(lambda: echo.ask(question, insist=True) and echo.answers() == {question.target})
