@@ -2,6 +2,9 @@
 # Everything is said on standard error, so that standard output stays the caller's.
 
 PATH=$PATH:/usr/sbin:/sbin
+# Debian's own Python goes first: gateways run it, and it is a quarter faster than one that was built without profiling.
+base_python=python3
+! /usr/bin/python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || base_python=/usr/bin/python3
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "$(basename "$0"): $*"; exit 1; }
@@ -13,7 +16,7 @@ install_packages() {
     local need missing=()
     for need; do
         case ${need%%:*} in
-        venv) python3 -c 'import ensurepip, venv' 2>/dev/null ;;
+        venv) "$base_python" -c 'import ensurepip, venv' 2>/dev/null ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null ;;
         libfaketime) compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null ;;
         *) command -v "${need%%:*}" >/dev/null ;;
@@ -50,7 +53,7 @@ install_packages() {
 # Sets $venv. (The lab lets its unprivileged users read both, even below a closed directory such as /root.)
 prepare_python() {
     local repository=$1 extras=$2 stamp
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Python 3.11 or later is needed, this is $(python3 -V)."
+    "$base_python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Python 3.11 or later is needed, this is $(python3 -V)."
     venv=${HSMX_VENV:-$repository/.venv}
     mkdir -p "$venv"
     exec {lock}>"$venv/lock"
@@ -59,7 +62,7 @@ prepare_python() {
         sort -z | xargs -0 sha256sum | sha256sum | cut -d' ' -f1)
     if [[ ! -e $venv/stamp-$stamp ]]; then
         say "Installing the package with its extras [$extras] into $venv"
-        [[ -x $venv/bin/python ]] || (umask 022 && python3 -m venv "$venv") || fail "the virtual environment could not be made"
+        [[ -x $venv/bin/python ]] || (umask 022 && "$base_python" -m venv "$venv") || fail "the virtual environment could not be made"
         (umask 022 && "$venv/bin/pip" install --quiet --disable-pip-version-check "$repository[$extras]") >&2 ||
             fail "pip could not install the package"
         rm -rf "$repository/build" "$venv/stamp-$extras-"*
