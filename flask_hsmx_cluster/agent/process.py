@@ -39,6 +39,7 @@ from .heartbeat.services_hand import ServicesLink
 from .heartbeat.watchdog import Watchdog, ending
 from .jobs import Jobs, Periodic
 from .node_store import NodeStore
+from .peer.client import post
 from .service import AgentService
 from .store_file import StoreDamaged, StoreError
 
@@ -133,7 +134,7 @@ def run(config: AgentConfig) -> None:
 
     service = AgentService(
         config, store, loop, jobs.as_dicts, link=link, services=(services, loop.services), files=files,
-        soon=jobs.soon, leave=leave, arbiter=arbiter,
+        soon=jobs.soon, leave=leave, arbiter=arbiter, post=partial(post, stalled=set()),
     )  # fmt: skip
 
     for role in ("active", "passive"):  # at once: a gateway that is active copies no files over its own any more

@@ -151,6 +151,22 @@ def test_the_time_is_bounded(server: Server) -> None:
     given_up.set()
 
 
+def test_a_route_that_connects_and_stalls_is_overtaken_and_then_tried_last(server: Server) -> None:
+    stalled: set[Route] = set()
+    with socket.create_server((DEAD.remote, server.port)) as mute:
+        for timeout_s in (1, 4, 30):  # the longer ones for a starved machine
+            with contextlib.suppress(PeerUnavailable):
+                assert post([DEAD, GOOD], server.port, "/", b"body", timeout_s, stalled=stalled) == b"hello"
+                break
+        assert stalled == {DEAD}
+        assert post([DEAD, GOOD], server.port, "/", b"body", 30, repeatable=False, stalled=stalled) == b"hello"
+        with mute.accept()[0] as taken:
+            assert taken.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= 536, "answers are small, too"
+        with pytest.raises(PeerUnavailable) as failed:
+            post([DEAD], server.port, "/", b"body", 0.3)
+    assert "MTU" in failed.value.remedy
+
+
 def test_reachable(server: Server) -> None:
     assert reachable(GOOD, server.port) == ""
     assert "refused" in reachable(DEAD, server.port)

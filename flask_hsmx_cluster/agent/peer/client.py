@@ -6,11 +6,12 @@ The bytes are sealed already: this module needs no trust in what it talks to, on
 from __future__ import annotations
 
 import http.client
+import select
 import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
@@ -19,8 +20,14 @@ from ...errors import PeerUnavailable, RequestRefused
 from ...network.http_body import read_body
 
 CONNECT_TIMEOUT_S = 1.0
+#: TCP's segment size in both directions, bytes. Every link carries it, so requests pass an MTU black hole.
+MSS = 536
 
 _WHAT_TO_DO = "Is the other gateway on, its web app running, and its port open in the firewall?"
+_IF_STALLED = (
+    "The other gateway is on: it has taken the connection. Its web app may hang or be overloaded, or the link drops "
+    "packets: compare the MTU of both ports and of the switches between them."
+)
 
 
 @dataclass(frozen=True)
@@ -40,39 +47,104 @@ Post = Callable[[Sequence[Route], int, str, bytes, float, bool], bytes]
 
 
 def post(
-    routes: Sequence[Route], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
-) -> bytes:
+    routes: Sequence[Route], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True,
+    stalled: set[Route] | None = None,
+) -> bytes:  # fmt: skip
     """Send bytes to the other gateway over the first route that works and return its answer.
+
+    A route has half of the time that is left. Then the next one is tried beside it: the link may have stalled, but
+    the other gateway may as well be at work.
 
     :param timeout_s: bound of the whole, all routes together, s.
     :param repeatable: False for a request that must not arrive twice: once it may have been received, no other
         route is tried.
+    :param stalled: routes that took a request and were overtaken by another. They are tried last; it is kept up to
+        date.
     :raises PeerUnavailable: no route worked, or the answer cannot be used.
     """
+    stalled = set() if stalled is None else stalled
+    untried = sorted(routes, key=lambda route: route in stalled)
     deadline = time.monotonic() + timeout_s
-    failures: list[str] = []
-    for route in routes:
-        left_s = deadline - time.monotonic()
-        if left_s <= 0:
-            break
-        sent = False
-        connection = http.client.HTTPConnection(
-            route.remote, port, timeout=min(CONNECT_TIMEOUT_S, left_s), source_address=_source(route)
-        )
+    with _Attempts() as attempts:
+        while (untried or attempts.waiting) and (left_s := deadline - time.monotonic()) > 0:
+            until = deadline - left_s / 2 if repeatable and len(untried) > 1 else deadline
+            if untried and not attempts.send(untried.pop(0), port, path, body, until) and repeatable:
+                continue
+            if answered := attempts.wait(until, deadline):
+                route, answer = answered
+                stalled.update(attempts.connected[: attempts.connected.index(route)])
+                stalled.discard(route)
+                return answer
+            if attempts.refusal or (attempts.connected and not repeatable):
+                untried.clear()
+        if attempts.refusal:
+            stalled.update(route for route, _ in attempts.waiting.values())
+        raise attempts.failure()
+
+
+class _Attempts(ExitStack):
+    """One request on its way over several routes. The connections are closed at the end.
+
+    :ivar waiting: the connections whose answer has not begun, by descriptor.
+    :ivar refusal: what was wrong with an answer. The same web app is behind every route.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.connected: list[Route] = []
+        self.waiting: dict[int, tuple[Route, http.client.HTTPConnection]] = {}
+        self.refusal: PeerUnavailable | None = None
+        self._errors: dict[Route, Exception] = {}
+        self._poll = select.poll()
+
+    def send(self, route: Route, port: int, path: str, body: bytes, until: float) -> bool:
+        """Send the request over one more route; False if that has failed."""
+        connection = http.client.HTTPConnection(route.remote, port)
+        self.callback(connection.close)
         try:
-            connection.connect()
-            connection.sock.settimeout(max(deadline - time.monotonic(), 0.05))
-            sent = True
-            with _cut_off_at(deadline, connection.sock):
-                connection.request("POST", path, body, {"Content-Type": "application/octet-stream"})
-                return _answer(connection.getresponse())
+            connection.sock = line = socket.socket(socket.AF_INET6 if ":" in route.remote else socket.AF_INET)
+            line.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
+            line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            line.bind((route.local, 0))
+            line.settimeout(min(CONNECT_TIMEOUT_S, _left_s(until)))
+            line.connect((route.remote, port))
+            self.connected.append(route)
+            line.settimeout(_left_s(until))
+            connection.request("POST", path, body, {"Content-Type": "application/octet-stream"})
         except (OSError, http.client.HTTPException) as error:
-            failures.append(f"{route.remote}: {_reason(error)}")
-            if sent and not repeatable:
-                break
-        finally:
-            connection.close()
-    raise PeerUnavailable(f"The other gateway did not answer ({'; '.join(failures) or 'no link to it'}).", _WHAT_TO_DO)
+            self._errors[route] = error
+            return False
+        self._errors[route] = TimeoutError()  # unless something comes
+        self.waiting[line.fileno()] = route, connection
+        self._poll.register(line, select.POLLIN)
+        return True
+
+    def wait(self, until: float, deadline: float) -> tuple[Route, bytes] | None:
+        """Return the first good answer that begins before ``until``, and its route."""
+        while self.waiting and (ready := self._poll.poll(1000 * _left_s(until))):
+            self._poll.unregister(ready[0][0])
+            route, connection = self.waiting.pop(ready[0][0])
+            # An answer that has begun may stall, too. The next route keeps some time.
+            end = (until + deadline) / 2
+            try:
+                connection.sock.settimeout(_left_s(end))
+                with _cut_off_at(end, connection.sock), connection.getresponse() as response:
+                    return route, _answer(response)
+            except (OSError, http.client.HTTPException) as error:
+                self._errors[route] = error
+            except PeerUnavailable as error:
+                self.refusal = error
+        return None
+
+    def failure(self) -> PeerUnavailable:
+        """Return why there is no answer."""
+        if self.refusal and not self.waiting:  # else it is that of a second copy, while the first is carried out
+            return self.refusal
+        why = "; ".join(f"{route.remote}: {_reason(error)}" for route, error in self._errors.items())
+        stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
+        return PeerUnavailable(
+            f"The other gateway did not answer ({why or 'no link to it'}).", _IF_STALLED if stalled else _WHAT_TO_DO
+        )
 
 
 def reachable(route: Route, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
@@ -133,6 +205,10 @@ def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
         timer.cancel()
     if time.monotonic() >= deadline:
         raise TimeoutError
+
+
+def _left_s(until: float) -> float:
+    return max(until - time.monotonic(), 0.05)
 
 
 def _shut_down(connection: socket.socket) -> None:
