@@ -59,6 +59,15 @@ def of_membership(
         )  # fmt: skip
 
 
+def of_delivery(undelivered: ClusterError | None) -> Iterator[Alarm]:
+    """Yield that the latest settings do not reach one of the two gateways, and why."""
+    if undelivered is not None:
+        yield (
+            "settings_undelivered", "critical", undelivered.message,
+            f"{undelivered.remedy} It is tried again every few seconds by itself.".strip(),
+        )  # fmt: skip
+
+
 class Ages:
     """Knows since when alarms last whose sources only say what is wrong at present. Thread-safe."""
 

@@ -6,7 +6,7 @@ import logging
 import secrets
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 from pathlib import Path
@@ -59,6 +59,8 @@ class Cluster:
         self._copied = False  # the same, be it in a cluster or not
         #: The other gateway's last known PPPoE sessions, as it told them.
         self.peer_sessions: list[dict[str, Any]] = []
+        #: Kinds of links that drop large packets while another one carries them.
+        self.avoided: frozenset[str] = frozenset()
 
     # -- identity ---------------------------------------------------------------------------------------------
 
@@ -123,10 +125,10 @@ class Cluster:
         """Whether there is another gateway in the cluster."""
         return heads.applied.settings.peer_of(self.node_id) is not None
 
-    def is_peer_address(self, address: str) -> bool:
+    def is_peer_address(self, address: str, loopback: bool = True) -> bool:
         """Return whether requests of the other gateway may come from here: its link addresses in the settings in
         force, here or there, or in those that are being agreed. A web server on this machine that hands requests on
-        counts too.
+        counts too, unless ``loopback`` is False.
         """
         try:
             asker = ip_address(address)
@@ -134,7 +136,7 @@ class Cluster:
             return False
         asker = getattr(asker, "ipv4_mapped", None) or asker
         if asker.is_loopback:
-            return True
+            return loopback
         heads, joining = self.heads(), self.store.joining()
         revisions = [heads.applied, heads.prepared, heads.there] if heads else []
         revisions += [joining[0]] if joining else []
@@ -146,6 +148,14 @@ class Cluster:
             for node_id, end in link.ends.items()
             if node_id != self.node_id
         )
+
+    def best_first(self, kinds: Iterable[str], paths: Iterable[Mapping[str, Any]]) -> list[str]:
+        """Return kinds of links in the order in which to try them: sound ones, MTU black holes, silent ones.
+
+        :param paths: the heartbeat's, as its snapshot has them.
+        """
+        living = {path["kind"] for path in paths if path["state"] == "up"}
+        return sorted(kinds, key=lambda kind: (kind not in living, kind in self.avoided))
 
     def role(self) -> str:
         """Return ``standalone``, ``passive`` or ``active``."""

@@ -42,6 +42,7 @@ from .peer.exchange import Exchange
 from .peer.forming import Creator, ends_from
 from .peer.joining import Joining
 from .peer.leaving import Leaving
+from .peer.path_mtu import PathMtu
 from .preflight import checks as preflight
 from .preflight import probing
 from .preflight.checks import Report
@@ -106,6 +107,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._arbiter = arbiter
         self._cluster = Cluster(config, store, hot, hand)
         self._exchange = Exchange(self._cluster, post)
+        self._path_mtu = PathMtu(self._cluster, self._exchange, soon)
         self._data = DataSide(self._cluster, self._exchange, link, hot.listen_to_children) if link else None
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
         self._revisions = RevisionExchange(self._cluster, self._exchange, check_data)
@@ -201,6 +203,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
             "network managers": (WATCH_EVERY_S, self._look_at_managers),
             "preferred gateway": (PREFERRED_EVERY_S, self._look_at_preference),
             **self._firewall.periodic_jobs(),
+            **self._path_mtu.periodic_jobs(),
             "housekeeping": (HOUSEKEEPING_EVERY_S, self._housekeep),
             "alarms": (ALARMS_EVERY_S, self._log_alarms),
             **(self._data.first_job() if self._data else {}),
@@ -346,7 +349,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
 
     def _say_unfit(self, snapshot: dict[str, Any]) -> None:
         """Say of the hot side, which knows its own settings only, that the other gateway would serve by former ones."""
-        if self._revisions.unfit is not None:
+        if self._revisions.unfit or self._revisions.undelivered:
             reasons = [*snapshot["readiness"]["reasons"], "The two gateways have different settings."]
             snapshot["readiness"] = {"ready": False, "reasons": reasons}
 
@@ -356,6 +359,8 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         joining = heads is None and not self._cluster.foreign and self._store.joining() is not None
         found = [
             *alarms.of_membership(heads, not_in_force, self._revisions.unfit, self._cluster.foreign, joining),
+            *alarms.of_delivery(self._revisions.undelivered),
+            *self._path_mtu.alarms(),
             *self._cluster.table.alarms(),
             *(self._desk.alarms() if self._desk else ()),
             *self._notifier.alarms(),
@@ -446,6 +451,10 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         report.add(
             "virtual_ip", list(probing.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)))
         self._firewall.preflight(report)
+        if heads is not None and self._cluster.has_peer(heads):
+            holes = self._path_mtu.findings()
+            report.add("path_mtu", holes)
+            report.checked["path_mtu"] = not holes
         return report
 
     def _who(self) -> tuple[str, str]:
@@ -499,6 +508,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
 
     def join(self, address: str, code: str, ends: dict[str, Any]) -> dict[str, Any]:
         joined = self._joining.join(address, code, ends_from(ends))
+        joined["findings"] += [finding.as_dict() for finding in self._path_mtu.findings()]
         if self._data is not None:
             joined["findings"] += [finding.as_dict() for finding in self._data.first_steps()]
         return joined
@@ -532,6 +542,8 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         """Raise if the other gateway would serve by former settings: nobody would answer on new addresses."""
         if (unfit := self._revisions.unfit) is not None:
             raise RequestRefused(f"The other gateway has other settings. {unfit.message}", unfit.remedy)
+        if (undelivered := self._revisions.undelivered) is not None and self._cluster.require_heads().pending:
+            raise RequestRefused(undelivered.message, undelivered.remedy)
 
     def repair(self) -> dict[str, Any]:
         """An agent that has come up as a member has nothing to repair."""

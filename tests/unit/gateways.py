@@ -96,7 +96,8 @@ class FakeHot:
             "node": {"role": self.role, "maintenance_left_s": None},
             "peer": {"id": peer.node_id, "name": peer.name, "role": "unknown", "revision": self.revision_of_peer}
             if peer else None,
-            "paths": [{"name": kind, "kind": kind, "state": state} for kind, state in self.path_states.items()],
+            "paths": [{"name": kind, "kind": kind, "state": state, "port": f"{kind}0", "local": "", "remote": ""}
+                      for kind, state in self.path_states.items()],
             "virtual_ips": [],
             "alarms": [],
             "readiness": {"ready": True, "reasons": []},

@@ -349,13 +349,15 @@ class DataSide:
         return "; ".join(filter(None, words)) or "in order"
 
     def choose_link(self) -> str:
-        """On the passive gateway: let the data come over a link over which heartbeats come."""
+        """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
         peer = self._in_force["peer"] if self._in_force else None
         if peer is None:
             return "no other gateway"
-        states = {path["remote"]: path["state"] for path in self._cluster.hot.snapshot()["paths"]}
-        order = self._links.order(peer["addresses"], {one: states.get(one, "") for one in peer["addresses"]},
-                                  boot_time_s())  # fmt: skip
+        paths = self._cluster.hot.snapshot()["paths"]
+        states = {path["remote"]: path["state"] for path in paths}
+        avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
+        addresses = sorted(peer["addresses"], key=lambda one: one in avoided)
+        order = self._links.order(addresses, {one: states.get(one, "") for one in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
             self._link.ask("reach", addresses=order)
         return f"by {order[0]}"

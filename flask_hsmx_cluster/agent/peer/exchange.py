@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -39,6 +39,8 @@ Handler = Callable[[str, dict[str, Any]], dict[str, Any]]
 
 #: A request is sealed anew at most this often, when the other agent has just started.
 MAX_CHALLENGES = 2
+#: So many answers are kept, for a request that comes again over another link because its answer was lost.
+ANSWERS_KEPT = 8
 
 
 @dataclass(frozen=True)
@@ -64,6 +66,7 @@ class Exchange:
         self._receiver: Receiver | None = None
         self._incarnations: dict[str, bytes] = {}
         self._handlers: dict[str, tuple[Handler, bool]] = {}
+        self._answered: deque[tuple[bytes, str, bytes]] = deque(maxlen=ANSWERS_KEPT)  # request, from where, answer
         #: Refused sealed messages by reason.
         self.refused: Counter[Refusal] = Counter()
 
@@ -92,11 +95,10 @@ class Exchange:
         facts = cluster.store.peer()
         http_port = facts.http_port if facts and facts.node_id == peer.node_id else cluster.config.http_port
         seen = cluster.hot.snapshot()
-        living = {path["kind"] for path in seen["paths"] if path["state"] == "up"}
 
         def routes(of: Settings) -> list[Route]:
             by_kind = routes_between(of, node_id, peer.node_id)
-            return [by_kind[kind] for kind in sorted(by_kind, key=lambda kind: kind not in living)]
+            return [by_kind[kind] for kind in cluster.best_first(by_kind, seen["paths"])]
 
         ways = routes(settings)
         if heads.there is not None:  # it takes requests from the link addresses of its own settings
@@ -163,11 +165,22 @@ class Exchange:
                 return receiver.seal_answer(retired, json.dumps(_refused(Replaced())).encode())
             request = receiver.open_request(data, () if foreign else store.keys())
         except SealRefused as refused:
+            if refused.refusal is Refusal.REPLAY and (answer := self._lost_answer(data, address)):
+                return answer
             self._count(refused.refusal)
             raise RequestRefused("The message is not accepted.") from None
         if request.stale:
             return receiver.seal_challenge(request)
-        return receiver.seal_answer(request, json.dumps(self._envelope(self._carry_out(request, address))).encode())
+        result = self._envelope(self._carry_out(request, address))
+        answer = receiver.seal_answer(request, json.dumps(result).encode())
+        self._answered.append((data, address, answer))
+        return answer
+
+    def _lost_answer(self, data: bytes, address: str) -> bytes | None:
+        """Return the answer to a request that has come over another link before. Nothing is carried out twice."""
+        if not self._cluster.is_peer_address(address, loopback=False):
+            return None
+        return next((answer for asked, by, answer in list(self._answered) if asked == data and by != address), None)
 
     def _carry_out(self, request: Request, address: str) -> dict[str, Any]:
         try:

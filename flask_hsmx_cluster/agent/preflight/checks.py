@@ -55,6 +55,7 @@ CHECKS = {
     "heartbeats": "Heartbeats pass in both directions",
     "firewall": "Only the other gateway reaches the ports between the two",
     "ports": "The ports between the gateways are open in both directions",
+    "path_mtu": "Large packets pass between the gateways",
     "managers": "Nothing else configures the shared ports",
     "files": "Files can be copied from and to this gateway",
     "arbiter": "The arbiter answers this gateway",

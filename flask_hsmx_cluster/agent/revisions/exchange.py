@@ -32,6 +32,8 @@ CHANGE_TIMEOUT_S = 12.0
 PREPARED_LIFETIME_S = 30.0
 #: The two talk to each other at least this often, s, also if there is nothing to deliver.
 SYNC_EVERY_S = 30.0
+#: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
+UNDELIVERED_S = 15.0
 
 
 class RevisionExchange:
@@ -56,6 +58,9 @@ class RevisionExchange:
         self._refused_before = ""
         #: Why one of the two cannot take over the other one's settings; None as far as is known.
         self.unfit: ChecksFailed | None = None
+        #: Who lacks the latest settings although both were there, and why; None: nobody, or not for long.
+        self.undelivered: ClusterError | None = None
+        self._failing_since: float | None = None
         exchange.handle("prepare", self._on_prepare)
         exchange.handle("apply", self._on_apply)
         exchange.handle("abort", self._on_abort)
@@ -298,6 +303,40 @@ class RevisionExchange:
 
     def deliver(self) -> str:
         """Bring the other gateway's settings and ours together; a periodic job. Returns its result in words."""
+        try:
+            result = self._deliver()
+        except ClusterError as error:
+            self._note_failure(error)
+            outcome = "the other gateway is absent" if isinstance(error, PeerUnavailable) else "refused"
+            return f"{outcome}: {error.message}"
+        self.undelivered = self._failing_since = None
+        return result
+
+    def _note_failure(self, error: ClusterError) -> None:
+        """Tell a gateway that is away, and gets the settings when it is back, from one that they do not reach."""
+        heads, peer, now = self._cluster.heads(), self._cluster.hot.snapshot()["peer"], boot_time_s()
+        lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
+        if lack is None:
+            self.undelivered = self._failing_since = None
+            return
+        text, patience_s = lack
+        if self._failing_since is None:
+            self._failing_since = now
+        lasts = now - self._failing_since >= patience_s
+        self.undelivered = ClusterError(f"{text} {error.message}", error.remedy) if lasts else None
+
+    def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
+        """Return who lacks settings, by the other gateway's last heartbeat, and how long that may last, s."""
+        mine, theirs, heard = heads.applied.number, peer["revision"], peer["role"] != "unknown"
+        if theirs > mine or (heard and theirs < mine):
+            name = self._cluster.config.node_name if theirs > mine else peer["name"]
+            old, new = sorted((mine, theirs))
+            return f"The settings of revision {new} have not reached {name}: it has revision {old}.", UNDELIVERED_S
+        if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
+            return f"{peer['name']} has not confirmed the settings of revision {mine}.", 3 * SYNC_EVERY_S
+        return None
+
+    def _deliver(self) -> str:
         heads = self._cluster.heads()
         if heads is None or not self._cluster.has_peer(heads):
             self.unfit = None
@@ -318,11 +357,10 @@ class RevisionExchange:
         except Replaced:
             self._cluster.step_aside()
             return "this gateway was replaced"
-        except PeerUnavailable as error:
-            return f"the other gateway is absent: {error.message}"
         except ClusterError as error:
-            self.unfit = error if isinstance(error, ChecksFailed) else None
-            return f"refused: {error.message}"
+            if not isinstance(error, PeerUnavailable):
+                self.unfit = error if isinstance(error, ChecksFailed) else None
+            raise
         self._synced_at, self._peer_differs, self.unfit = now, False, None
         return verdict.value
 
