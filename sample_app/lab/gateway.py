@@ -60,6 +60,9 @@ class Gateway:
     :param addresses: its own addresses, by port.
     """
 
+    #: Where its web app listens.
+    web_address = "0.0.0.0:80"
+
     def __init__(
         self, name: str, namespace: Namespace, directory: Path, app: str, addresses: Mapping[str, Sequence[str]]
     ) -> None:
@@ -237,7 +240,7 @@ class Gateway:
         self.agent = self._start("agent", AGENT_UID, AGENT_CAPABILITIES, *argv)
 
     def start_web(self) -> None:
-        options = ("--config", "python:sample_app.lab.web_server", "--bind", "0.0.0.0:80")
+        options = ("--config", "python:sample_app.lab.web_server", "--bind", self.web_address)
         argv = (sys.executable, "-m", "gunicorn", *options, f"{self.app}()")
         self.web = self._start("web", WEB_UID, NO_CAPABILITIES, *argv)
 

@@ -145,14 +145,13 @@ class FilesSide:
         return way(self._cluster.config.firmware_version, peer.firmware if peer else "")
 
     def _routes(self) -> list[Route]:
-        """Return the ways to the other gateway: the links, those first over which heartbeats come."""
+        """Return the ways to the other gateway: the links, the best first."""
         heads = self._cluster.require_heads()
         settings, node_id = heads.applied.settings, self._cluster.node_id
         peer = settings.peer_of(node_id)
         found = routes_between(settings, node_id, peer.node_id) if peer else {}
-        living = {path["kind"] for path in self._cluster.hot.snapshot()["paths"] if path["state"] == "up"}
         kinds = [kind for kind in ("sync", "backup") if kind in found]
-        return [found[kind] for kind in sorted(kinds, key=lambda kind: kind not in living)]
+        return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.hot.snapshot()["paths"])]
 
     def _exchange_facts(self) -> None:
         every_s = FACTS_EVERY_S if self._peer_facts else FACTS_SOON_S

@@ -11,6 +11,7 @@ from ...notify.policy import Alarm
 #: Alarms that both gateways raise for one cause, by the beginning of their keys: they are told once.
 SHARED = (
     "path_", "loss_", "settings_conflict", "settings_unfit", "scopes_differ", "quarantine_", "conflict_", "joining",
+    "mtu_", "settings_undelivered",
 )  # fmt: skip
 #: Events that are told although their severity is only info.
 TOLD = ("active", "joined", "left", "replaced", "maintenance", "copy_done")

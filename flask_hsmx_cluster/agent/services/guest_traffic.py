@@ -57,10 +57,12 @@ def conntrack_setup(cluster: Cluster) -> dict[str, Any] | None:
     if not program or not cables:
         return None
     settings = cluster.require_heads().applied.settings
+    # An MTU black hole is left out: were it only last, conntrackd would follow the other gateway back to it.
+    avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
     return {
         "program": program,
         "directory": str(_directory(cluster)),
-        "links": cables,
+        "links": [one for one in cables if one["port"] not in avoided] or cables,
         "lease_s": settings.advanced.lease_s,
         "shared": sorted(
             {str(one.address.ip) for one in settings.virtual_ips} | {str(one.address.ip) for one in settings.networks}
