@@ -156,7 +156,7 @@ class Core:
             self.paths[path.name].path = path
         self.ports = {name: self.ports.get(name) or PortEvidence(name, carrier_since=now) for name in plan.ports}
         if former.ports != plan.ports:  # causes name ports by their index
-            self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN))
+            self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN, CauseKind.ENSLAVED, CauseKind.UNREACHABLE))
         if (former.ports, former.addresses) == (plan.ports, plan.addresses):
             self.alike.add(plan.revision)
         else:

@@ -140,8 +140,8 @@ class PortReport:
     :param peer_seen: heartbeats of the other gateway are heard here.
     :param unseen: the active's virtual IP does not answer here although strangers are heard.
     :param answered: it has answered here in this gateway's present time as the passive one.
-    :param replies: the shared addresses answer a ping or a connection here.
-    :param mute: one of them did, and now answers ARP only.
+    :param replies: the first of the watched addresses answers a ping or a connection here.
+    :param mute: a shared address did, and now answers ARP only.
     """
 
     mac: bytes
@@ -160,6 +160,7 @@ class Beat:
     """The authenticated content of one heartbeat.
 
     :param listening: still in its boot hold.
+    :param forwards: its kernel forwards IPv4 on all ports with shared networks.
     :param served: demonstrably served clients since it lost sight of the other gateway.
     :param synchronous: what it writes is confirmed by both gateways.
     :param spread: this heartbeat goes over half of the paths, the next one over the others.
@@ -178,6 +179,7 @@ class Beat:
     maintenance: bool = False
     served: bool = False
     spread: bool = False
+    forwards: bool = False
     synchronous: bool = False
     lease_left_ms: int = 0
     position: int = 1

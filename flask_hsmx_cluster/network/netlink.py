@@ -45,7 +45,7 @@ _ATTRIBUTE = struct.Struct("=HH")
 _ADDRESS = struct.Struct("=BBBBI")
 _LINK = struct.Struct("=BxHiII")
 _ROUTE = struct.Struct("=BB5xB4x")
-_RTA_DST, _RTA_OIF, _RTN_LOCAL = 1, 4, 2
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTN_LOCAL = 1, 4, 5, 2
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_LINKINFO, _IFLA_INFO_SLAVE_KIND = 1, 3, 18, 4
 _IFF_UP, _IFF_LOWER_UP = 0x1, 0x10000
 _LIFETIMES = struct.Struct("=II")
@@ -77,10 +77,12 @@ class KernelRoute(NamedTuple):
 
     :param device: number of the device by which packets leave; 0 if they are discarded.
     :param local: the address is this machine's.
+    :param via: the router, packed; b"" if there is none.
     """
 
     device: int
     local: bool = False
+    via: bytes = b""
 
 
 class KernelLink(NamedTuple):
@@ -269,8 +271,9 @@ def kernel_link(body: memoryview) -> KernelLink | None:
 
 def _kernel_route(body: memoryview) -> KernelRoute:
     _family, _prefixlen, kind = _ROUTE.unpack_from(body)
-    device = attributes(body[_ROUTE.size :]).get(_RTA_OIF, b"")
-    return KernelRoute(int.from_bytes(device, sys.byteorder), kind == _RTN_LOCAL)
+    told = attributes(body[_ROUTE.size :])
+    device = int.from_bytes(told.get(_RTA_OIF, b""), sys.byteorder)
+    return KernelRoute(device, kind == _RTN_LOCAL, told.get(_RTA_GATEWAY, b""))
 
 
 def kernel_address(body: memoryview) -> KernelAddress | None:

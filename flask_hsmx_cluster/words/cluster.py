@@ -218,7 +218,6 @@ def event_kind(kind: str) -> str:
         "settings_refused": _("Settings"), "settings_conflict": _("Conflict of settings"),
         "applied": _("Settings in force"), "apply_failed": _("Settings not in force"),
         "restore_failed": _("Settings not in force"), "mended": _("Address mended"),
-        "own_address_lost": _("Own address lost"),
         "own_addresses": _("Own addresses changed"), "own_addresses_restored": _("Own addresses set again"),
         "own_addresses_failed": _("Own addresses not set"),
         "mend_failed": _("Address not mended"), "release_failed": _("Address not released"),

@@ -106,6 +106,14 @@ def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length
     assert machine.addresses() == shared
 
 
+def test_an_order_that_cannot_be_had_is_tried_once(machine: Machine) -> None:
+    machine.share("192.0.2.2/24", "192.0.2.20/28")
+    machine.ip("addr add 192.0.2.78/24 dev guests")
+    machine.reconciler.run(True, 0.0)
+    machine.lease.remove = pytest.fail
+    assert not machine.reconciler.run(True, 1.0) and len(machine.addresses()) == 3
+
+
 @pytest.mark.parametrize(("network", "length"), [("192.0.2.", 24), ("2001:db8::", 64)])
 def test_guests_have_a_route_without_the_own_address(machine: Machine, network: str, length: int) -> None:
     own, guest = f"{network}2/{length} dev guests", f"{network}50"

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from ipaddress import ip_interface
+from dataclasses import replace
+from ipaddress import ip_address, ip_interface, ip_network
 from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat import reachability as module
+from flask_hsmx_cluster.agent.heartbeat import routing as module
 from flask_hsmx_cluster.agent.heartbeat.pinger import Pinger
 from flask_hsmx_cluster.agent.heartbeat.reachability import Reachability
 from flask_hsmx_cluster.decision.model import Beat, Cause, CauseKind, Kind, PortReport, Role, Term
-from flask_hsmx_cluster.network.addresses import SharedAddress
+from flask_hsmx_cluster.network.addresses import SharedAddress, SharedRoute
 from flask_hsmx_cluster.network.netlink import KernelAddress, KernelRoute
 
 from .test_session import PEER_MAC, core_at, session_of
@@ -27,8 +28,10 @@ class Gateway:
         self.core, self.port = session.core, session.watched["lan0"]
         self.core.ports["lan0"].carrier = True
         session.lease.addresses = session.lease.networks = [SHARED]
+        session.lease.routes = []
         session.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
-        session.requests.route_to = lambda guest: self.route(guest)
+        session.requests.route_to = lambda to: self.route(to) if to[0] == 10 else self.default
+        self.default = KernelRoute(9)
         session.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
         self.answering, self.forwards, self.asked = True, True, []
@@ -99,12 +102,10 @@ def test_who_cannot_ask_says_nothing(gateway, lacks):
         (lambda guest: KernelRoute(0), "discards them"),
         (lambda guest: KernelRoute(7), "sends them to another port"),
         (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),  # a part of the network lies elsewhere
-        (lambda guest: KernelRoute(3), ""),  # a second port in the same network
     ],
 )
 def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
     gateway.be(Role.ACTIVE)
-    gateway.session.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = route
     assert not gateway.tick(1)
     assert said in gateway.tick(1)
@@ -125,8 +126,49 @@ def test_forwarding_counts_where_it_was_on(gateway):
     gateway.be(Role.ACTIVE)
     seen = []
     for gateway.forwards in (False, True, False, True):
-        seen.append("ceased to forward" in gateway.tick(2))
+        seen.append("does not forward" in gateway.tick(2))
     assert seen == [False, False, True, False]
+
+
+def test_a_passive_gateway_that_does_not_forward_as_the_other_one_does_is_warned(gateway):
+    gateway.forwards, gateway.core.peer = False, replace(gateway.core.peer, forwards=True)
+    assert "does not forward" in gateway.tick(2) and not gateway.core.health.causes
+
+
+@pytest.mark.parametrize(("device", "counts"), [(2, True), (9, False), (0, False)], ids=["shared", "PPPoE", "none"])
+def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, device, counts):
+    gateway.default = KernelRoute(device)
+    gateway.tick(1)
+    gateway.be(Role.ACTIVE)
+    gateway.default = KernelRoute(0)
+    assert ("default route over lan0 is gone" in gateway.tick(2)) == bool(gateway.core.health.causes) == counts
+
+
+@pytest.mark.parametrize(
+    ("found", "severities"),
+    [(KernelRoute(2, via=bytes([10, 0, 0, 9])), []), (KernelRoute(9), ["warning"]), (KernelRoute(0), ["critical"])],
+)
+def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, severities):
+    route = SharedRoute(ip_network("192.0.2.1/32"), ip_address("10.0.0.9"), SHARED.interface.ip, 2)
+    gateway.session.lease.routes, gateway.default = [route], found
+    gateway.be(Role.ACTIVE)
+    gateway.tick(4)
+    assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
+
+
+def test_the_uplink_may_be_closed(gateway):
+    gateway.default = KernelRoute(2)
+    gateway.be(Role.ACTIVE)
+    gateway.tick(1)
+    gateway.be(Role.ACTIVE, mute=True)
+    assert not gateway.tick(5)
+
+
+def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
+    own, seen = gateway.session.reconciler.own, []
+    for gateway.session.reconciler.own in (own, [], own):
+        seen.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
+    assert seen == [False, True, False]
 
 
 def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addresses(gateway):

@@ -39,7 +39,7 @@ _CAUSE = struct.Struct("!BB")
 _PORT = struct.Struct("!6sB")
 _CAUSE_KINDS = frozenset(CauseKind)
 _MAC_SIZE = 32
-_LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED = 1, 2, 4, 8, 16, 32, 64
+_LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED, _FORWARDS = 1, 2, 4, 8, 16, 32, 64, 128
 _CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED, _REPLIES, _MUTE = 1, 2, 4, 8, 16, 32, 64, 128
 MOST_CAUSES = 16
 MOST_PORTS = 8
@@ -280,6 +280,7 @@ def _pack_body(beat: Beat) -> bytes:
         | _SPREAD * beat.spread
         | _SYNCHRONOUS * beat.synchronous
         | _ARBITER * (beat.arbiter is not ArbiterUse.NONE)
+        | _FORWARDS * beat.forwards
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
     causes = sorted(beat.causes)[:MOST_CAUSES]
@@ -334,6 +335,7 @@ def _parse_body(body: bytes) -> Beat | None:
             maintenance=bool(flags & _MAINTENANCE),
             served=bool(flags & _SERVED),
             spread=bool(flags & _SPREAD),
+            forwards=bool(flags & _FORWARDS),
             synchronous=bool(flags & _SYNCHRONOUS),
             lease_left_ms=lease_left_ms,
             position=position,

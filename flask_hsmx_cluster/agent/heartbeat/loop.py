@@ -24,7 +24,7 @@ from ...network.addresses import AddressLease
 from ...network.clock import boot_time_s
 from ...network.netlink import MonitorSocket, RequestSocket
 from ...network.ports import Port, ignore_routers, prepare_port
-from ...network.virtual_mac import is_virtual
+from ...network.virtual_mac import is_virtual, virtual_mac
 from ...network.wire import FrameSender, PortSocket
 from ..arbiter.hand import ArbiterHand
 from ..clerk import Clerk
@@ -340,7 +340,7 @@ class HeartbeatLoop:
         )  # fmt: skip
         by_port = plan.shared_by_port(membership.settings)
         watched = {
-            name: _watch(found[name], shared, by_port[name], devices.get(name))
+            name: _watch(found[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name))
             for name, shared in plan.watched_of(membership.settings).items()
             if name in found
         }
@@ -350,7 +350,7 @@ class HeartbeatLoop:
             ethernet[one.port] = EthernetPath(one.name, one.tag, one.port)
             ethernet[one.port].wire = watched[one.port].wire
         asking = {
-            name: _watch(found[name], [], [], None)
+            name: _watch(found[name], [], [], "")
             for name in plan.asked_of(membership.settings, found)
             if name not in watched
         }
@@ -584,8 +584,7 @@ class HeartbeatLoop:
             self._session.stale = True
 
 
-def _watch(port: Port, watched: list[plan.Shared], shared: list[plan.Shared], device: Port | None) -> WatchedPort:
+def _watch(port: Port, watched: list[plan.Shared], shared: list[plan.Shared], virtual: str) -> WatchedPort:
     wire = PortSocket(port.name, port.index, mac_of(port))
     asked, all_of_it = (frozenset(str(one.address.ip) for one in some) for some in (watched, shared))
-    virtual_mac = mac_of(device) if device else b""
-    return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, virtual_mac)
+    return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, bytes.fromhex(virtual.replace(":", "")))

@@ -49,13 +49,16 @@ class Pinger:
         reports = dict(zip(core.plan.ports, core.peer_ports(), strict=False))
         counts: dict[str, dict[bytes, int]] = {name: {} for name in session.watched}
         taken = Counter[str]()
+        first: dict[str, bytes] = {}
         for address, source in sources.items():
             name, target = address.port, address.interface.ip.packed
             taken[name] += 1
             if name not in reports or name not in counts or taken[name] > MAX_PER_PORT:
                 continue
-            if reports[name].replies:
-                self._has_answered.add(target)
+            if address.key[1] == min(session.watched[name].addresses):  # the same one on both gateways
+                first[name] = target
+                if reports[name].replies:
+                    self._has_answered.add(target)
             # Where ARP has no answer either, the decision core has better evidence.
             if core.role is Role.PASSIVE and reports[name].holds and core.ports[name].unanswered <= 1:
                 port = session.watched[name]
@@ -65,8 +68,7 @@ class Pinger:
                     self._ask(Question(name, source, port.mac, target, mac), missed.get(target, 0))
         for name, asked in counts.items():
             longest = max((count for target, count in asked.items() if target in self._has_answered), default=0)
-            # Where pings are dropped, only every second question is answered.
-            session.watched[name].replies = bool(asked) and asked.keys() <= self._has_answered and longest <= 1
+            session.watched[name].replies = first.get(name) in answers
             session.watched[name].mute = longest > 0 and longest >= core.questions()
 
     def _ask(self, question: Question, missed: int) -> None:

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable
 
 from ...network import drift
-from ...network.addresses import AddressLease
+from ...network.addresses import AddressLease, Key
 from ...network.netlink import KernelAddress, RequestSocket
 from ..clerk import Clerk
 
 #: The kernel tells an active gateway nothing of addresses that come with a lifetime: it compares this often, s.
-INTERVAL_S = 10.0
+INTERVAL_S = 30.0
 #: The same repair is recorded this often at most, and any repair this often, s.
 SAME_EVENT_INTERVAL_S, EVENT_INTERVAL_S = 600.0, 10.0
-#: Copies that are found so many times within this time, s, are somebody's lasting work.
+#: A copy that is found so many times within this time, s, is somebody's lasting work.
 RETURNS, RETURNS_WITHIN_S = 3, 30.0
 
 
@@ -29,7 +29,9 @@ class Reconciler:
         self.due_at = float("-inf")
         self.mended = 0
         self._recorded_at, self._recorded = float("-inf"), ""
-        self._stray, self._strays_at = "", deque[float](maxlen=RETURNS)
+        self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
+        #: The order of the kernel's addresses that was last found to be as good as it gets.
+        self._settled: list[Key] = []
 
     def run(self, active: bool, now: float) -> bool:
         """Compare and mend. Return whether an address has come back, and is to be announced.
@@ -45,13 +47,16 @@ class Reconciler:
         if not active:
             return False
         # Each renewal tries the refused ones again.
-        if missing := lease.keys - {(copy.device, copy.address) for copy in held} - lease.refused.keys():
+        if missing := lease.keys - set(_keys(held)) - lease.refused.keys():
             lease.hold()
             held = self._requests.addresses()
-        if ahead := drift.out_of_order(lease.addresses, held):
+        # Once only: a secondary of an own address never gets ahead, and each attempt wakes the reconciler again.
+        if _keys(held) != self._settled and (ahead := drift.out_of_order(lease.addresses, held)):
             lease.remove(ahead)
             lease.hold()
-        if back := missing - lease.refused.keys():
+            held = self._requests.addresses()
+        self._settled = _keys(held)
+        if back := missing.intersection(self._settled):
             self._record(
                 "A shared address had been removed from the kernel; it was put back", (key[1] for key in back), now
             )
@@ -59,12 +64,13 @@ class Reconciler:
 
     def lasting_stray(self, now: float) -> str:
         """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
-        return self._stray if sum(now - at < RETURNS_WITHIN_S for at in self._strays_at) == RETURNS else ""
+        times = Counter(stray for at, stray in self._strays if now - at < RETURNS_WITHIN_S)
+        return next((stray for stray, count in times.items() if count >= RETURNS), "")
 
     def _remove(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
         """Remove copies, and return what the kernel has then."""
-        self._stray, self.due_at = str(strays[0]), now
-        self._strays_at.append(now)
+        self.due_at = now
+        self._strays.append((now, str(strays[0])))
         if not active:
             self._lease.release()  # with its routes and virtual MACs
         self._lease.remove(strays)
@@ -81,3 +87,7 @@ class Reconciler:
         if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
             self._recorded_at, self._recorded = now, what
             self._clerk.record("mended", "warning", text, evidence)
+
+
+def _keys(held: list[KernelAddress]) -> list[Key]:
+    return [(copy.device, copy.address) for copy in held]

@@ -52,7 +52,7 @@ class WatchedPort:
 
     :param addresses: those that are asked for, and whose answers are evidence.
     :param shared: all shared ones: whoever else uses one of them is in conflict with it.
-    :param virtual_mac: the MAC of its addresses, alike on both gateways, or b"" where they have the port's.
+    :param virtual_mac: alike on both gateways. The other one may use it before, or after, this one's settings do.
     :param replies: with ``mute``, what the :mod:`.pinger` has found here.
     """
 
@@ -132,6 +132,7 @@ class Session:
         self.reconciler = Reconciler(self.requests, self.lease, self.clerk)
         #: The kind of device that a port is part of, by port.
         self.enslaved: dict[str, str] = {}
+        self.forwards = False  #: for the heartbeats, as :mod:`.routing` has found
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # none has been asked yet: that is no ill health
         self.unasked = False
@@ -267,6 +268,8 @@ class Session:
                 return
         if kind == RTM_NEWLINK and link.name in self.link_index:
             self.stale = True
+        elif kind == RTM_DELLINK:  # perhaps a virtual MAC's
+            self.stale |= any(device == link.device for device, _address in self.lease.keys)
 
     def take_link(self, name: str, link: KernelLink) -> None:
         """Take what the kernel says of a port beside its carrier."""
@@ -388,6 +391,7 @@ class Session:
         beat = self.core.beat(kind, motive)
         return replace(
             beat,
+            forwards=self.forwards,
             ports=tuple(
                 replace(report, mac=port.mac, replies=port.replies, mute=port.mute)
                 if (port := self.watched.get(name))
