@@ -19,6 +19,8 @@ from flask_hsmx_cluster.settings.model import Node, Settings, VirtualIP
 from flask_hsmx_cluster.settings.networks import Route
 from sample_app.lab import ArpWatch, Gateway, Lab, Pinger, form, neighbour, wait_for_roles
 
+from .hotel import wait_until
+
 
 def link(gateway: Gateway, name: str) -> dict[str, object]:
     found: list[dict[str, object]] = json.loads(gateway.namespace.run("ip", "-d", "-j", "link", "show"))
@@ -91,6 +93,12 @@ def lab() -> Iterator[Lab]:
         lab.start()
         form(lab)
         yield lab
+
+
+def test_a_device_that_somebody_deletes_is_made_again(lab: Lab) -> None:
+    lab.b.namespace.ip("link del vm-lan0")
+    wait_until(lambda: "vm-lan0" in lab.b.namespace.run("ip", "link"))
+    wait_for_roles(lab, lab.a)
 
 
 def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:

@@ -587,4 +587,5 @@ class HeartbeatLoop:
 def _watch(port: Port, watched: list[plan.Shared], shared: list[plan.Shared], virtual: str) -> WatchedPort:
     wire = PortSocket(port.name, port.index, mac_of(port))
     asked, all_of_it = (frozenset(str(one.address.ip) for one in some) for some in (watched, shared))
-    return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, bytes.fromhex(virtual.replace(":", "")))
+    packed = bytes.fromhex(virtual.replace(":", ""))
+    return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, packed)
