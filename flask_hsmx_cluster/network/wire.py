@@ -25,12 +25,18 @@ _PACKET_ADD_MEMBERSHIP = 1
 _PACKET_IGNORE_OUTGOING = 23
 _PACKET_MR_MULTICAST = 0
 _SO_ATTACH_FILTER = 26
+_SKF_AD_VLAN_TAG, _SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF02C, 0xFFFFF030
 #: Frames taken from a port in one turn of the loop; a flood must not starve the renewal.
 FRAMES_PER_TURN = 64
 
 #: Classic BPF (code, jump if true, jump if false, operand): ARP, Ethernet heartbeats, neighbour solicitations and
-#: advertisements come up; nothing else does.
+#: advertisements come up; nothing else does. The kernel also offers the frames of every VLAN on the cable, with their
+#: 802.1Q or 802.1ad tag stripped. They say nothing about this port's network.
 _FILTER = (
+    (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),  # first: on a VLAN's own port, older kernels leave the tag's value behind
+    (0x15, 2, 0, 0),  # untagged: go on with the EtherType
+    (0x20, 0, 0, _SKF_AD_VLAN_TAG),
+    (0x45, 10, 0, 0x0FFF),  # any VLAN but 0, which only carries a priority: drop
     (0x28, 0, 0, 12),  # load EtherType
     (0x15, 7, 0, 0x0806),  # ARP: accept
     (0x15, 6, 0, ETHERTYPE_HEARTBEAT),  # accept
