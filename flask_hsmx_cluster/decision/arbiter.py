@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from . import judge
 from .events import ArbiterAnswered, AskArbiter, LeaveArbiter
-from .model import EXPIRY_LATE_S, NEVER, ArbiterUse, Kind, Phase, Role, Word
+from .expiry import RENEWAL_LATE_S
+from .model import NEVER, ArbiterUse, Kind, Phase, Role, Word
 
 if TYPE_CHECKING:
     from .core import Core
@@ -19,8 +20,6 @@ ANSWER_MOST_S = 1.0
 #: An active gateway that has lost the carrier of a direct cable, and hears nothing for this long after it, asks, s:
 #: before the passive one, which sends a burst first, can.
 CARRIER_S = 0.015
-#: A renewal may reach the kernel so much later than it was decided, s: so much of ``EXPIRY_LATE_S`` that does not need.
-RENEWAL_LATE_S = 0.15
 #: Two bursts of the other gateway are farther apart than this, s. One that lasts for ``UNHEARD_S`` had no answer.
 BURST_S = 0.1
 UNHEARD_S = 0.011
@@ -97,7 +96,7 @@ class Arbiter:
         if self.use is not ArbiterUse.REQUIRED:
             return -NEVER
         given_up = max(core.peer_at or core.began, core.began) + core.plan.timing.give_up_s
-        return max(given_up, core.restart.peer_until + EXPIRY_LATE_S)
+        return max(given_up, core.restart.peer_until + core.restart.peer_grace_s())
 
     def alone(self) -> bool:
         """Return whether this gateway cannot be sure that the other one hears it, and it the other one."""

@@ -15,19 +15,17 @@ from .active import HANDOVER_MOST_S, HANDOVER_REPEAT_S
 from .arbiter import ANSWER_MOST_S
 from .data import PROMOTE_MOST_S, YIELD_MOST_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
+from .expiry import grace_s, kernel_late_s
 from .model import NEVER, ArbiterUse, Timing
 from .passive import (
-    EXPIRY_PROBE_EVERY_S,
     GATE_LEASES,
+    OVERDUE_PROBE_EVERY_S,
     PROBE_EVERY_S,
     TAIL_LEAST_S,
     TAIL_MOST_S,
     WAIT_PROBES_PER_S,
 )
 from .services import SERVICES_MOST_S
-
-#: The kernel ends a lease at most so much late, s; the reasons stand at :data:`.passive.EXPIRY_LATE_S`.
-KERNEL_LATE_S = 0.52
 
 
 class Fault(Enum):
@@ -172,11 +170,11 @@ def unanswered(site: Site) -> Step:
     """From the end of the lease in the kernel to a full burst without an answer."""
     timing = site.timing
     seconds = (
-        EXPIRY_PROBE_EVERY_S
+        OVERDUE_PROBE_EVERY_S
         + max(timing.burst_probes - 2, 0) * (timing.burst_spacing_s + site.late_s)
         + 2 * (tail_s(site) + site.late_s)
     )
-    formula = "45 ms + (ping pongs − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
+    formula = "75 ms + (ping pongs − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
     return Step("questions after the lease", formula, seconds)
 
 
@@ -361,8 +359,8 @@ def bound(fault: Fault, site: Site) -> Bound:
     if site.arbiter is ArbiterUse.NONE:
         return found
     answer = Step("the arbiter's answer", "at most 1 s", ANSWER_MOST_S)
-    proof = Step("the other one's last proof", "the longer of half a lease and 8 heartbeats, a lease, and 0.7 s",
-                 site.timing.give_up_s)  # fmt: skip
+    formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
+    proof = Step("the other one's last proof", formula, site.timing.give_up_s)
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
         return replace(found, none=(*found.none, answer, *((proof,) if required else ())))
@@ -373,7 +371,7 @@ def bound(fault: Fault, site: Site) -> Bound:
 
 def relieved_s(timing: Timing) -> float:
     """Return when the kernel of a gateway whose agent is dead has dropped its addresses at the latest, s."""
-    return timing.lease_s + KERNEL_LATE_S
+    return timing.lease_s + kernel_late_s(timing.lease_s)
 
 
 def handover_gives_up_s(site: Site) -> float:

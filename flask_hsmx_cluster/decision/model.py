@@ -9,11 +9,10 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 
+from .expiry import grace_s
+
 #: A time that never comes, s.
 NEVER = float("inf")
-#: The kernel ends a lease up to half a second late: it rounds the time (ADDRCONF_TIMER_FUZZ, 0.25 s), and its timer
-#: wheel rounds it again (0.26 s at 250 Hz). Measured: 24 to 521 ms.
-EXPIRY_LATE_S = 0.7
 #: Why a gateway is passive until it has heard anything.
 JUST_STARTED = "has just started"
 
@@ -228,7 +227,7 @@ class Timing:
     @cached_property
     def give_up_s(self) -> float:
         """The same: no address of it is left this long after that proof, even if its agent is dead or frozen."""
-        return self.proof_s + self.lease_s + EXPIRY_LATE_S
+        return self.proof_s + self.lease_s + grace_s(self.lease_s)
 
     @cached_property
     def late_s(self) -> float:

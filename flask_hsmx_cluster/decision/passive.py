@@ -10,15 +10,15 @@ from .active import GRANTED_WORDS, HANDOVER_MOST_S
 from .events import HandoverEnded, Release, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
 from .judge import Standing, Verdict
-from .model import EXPIRY_LATE_S, JUST_STARTED, NEVER, REFUSED, Beat, Cause, CauseKind, Kind, Motive, Phase, Role, Term
+from .model import JUST_STARTED, NEVER, REFUSED, Beat, Cause, CauseKind, Kind, Motive, Phase, Role, Term
 
 if TYPE_CHECKING:
     from .core import Core
 
 #: The passive asks for the virtual IPs this often, always, s (rule 1).
 PROBE_EVERY_S = 0.5
-#: In hold it asks this often, s: ARP inspection disables a port at 15 packets a second (rule 12). In the one second
-#: around the end of a lease it asks up to 18 times, if the kernel is at its latest: 36 frames with two addresses on
+#: In hold it asks this often, s: ARP inspection disables a port at 15 packets a second (rule 12). In one second
+#: after the end of a lease it asks up to 22 times, if the kernel is late: 44 frames with two addresses on
 #: one port. Slower would be a longer outage; docs/deciding.md says what such a switch needs.
 HOLD_PROBE_EVERY_S = 0.5
 #: While it waits, its bursts come so seldom that it asks at most this often a second: with two addresses on one port
@@ -26,6 +26,8 @@ HOLD_PROBE_EVERY_S = 0.5
 WAIT_PROBES_PER_S = 5
 #: While the kernel may be late to end the lease it asks more often, s.
 EXPIRY_PROBE_EVERY_S = 0.045
+#: Most leases are gone this long after their end, s. Then it slows down, to stay below 50 frames a second.
+OVERDUE_S, OVERDUE_PROBE_EVERY_S = 0.55, 0.075
 #: An address that answered this shortly before a hold counts as seen in it, s.
 SEEN_BEFORE_S = 1.0
 #: Until a machine that may only stand still counts as gone it asks this often, s.
@@ -316,7 +318,7 @@ class Passive:
         silent_for = core.now - max(core.peer_at or core.began, core.began)
         no_sign = (
             silent_for > GATE_LEASES * timing.lease_s
-            and core.now > core.restart.peer_until + EXPIRY_LATE_S
+            and core.now > core.restart.peer_until + core.restart.peer_grace_s()
             and any(port.carrier for port in core.ports.values())
         )
         verdict = judge.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
@@ -421,7 +423,8 @@ class Passive:
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.clone_near()
         vouched = max(hold.since, core.restart.peer_until)  # until then its own goodbye speaks for it
-        alone = core.now - vouched > ARP_ALONE_LEASES * timing.lease_s and self._arp_alone_is_not_enough()
+        grace_s = core.restart.peer_grace_s()
+        alone = core.now - vouched > max(ARP_ALONE_LEASES * timing.lease_s, grace_s) and self._arp_alone_is_not_enough()
         if alone and may_claim and core.arbiter.consents():
             self.hold = None
             core.claim(
@@ -435,7 +438,7 @@ class Passive:
         seen = any(
             (port.answered_at or -NEVER) > max(hold.since - SEEN_BEFORE_S, port.carrier_since) for port in readable
         )
-        expired = core.now >= (hold.expiry if seen else hold.expiry + EXPIRY_LATE_S)
+        expired = core.now >= (hold.expiry if seen else hold.expiry + grace_s)
         if expired and silent and may_claim and core.arbiter.consents():
             since = max((port.answered_at or 0.0) for port in readable)
             self.hold = None
@@ -486,7 +489,9 @@ class Passive:
 
     def _hold_pace_s(self, hold: Hold) -> float:
         late_s = self.core.now - hold.expiry
-        return EXPIRY_PROBE_EVERY_S if 0 <= late_s < EXPIRY_LATE_S else HOLD_PROBE_EVERY_S
+        if not 0 <= late_s < self.core.restart.peer_grace_s():
+            return HOLD_PROBE_EVERY_S
+        return EXPIRY_PROBE_EVERY_S if late_s < OVERDUE_S else OVERDUE_PROBE_EVERY_S
 
     def _arp_alone_is_not_enough(self) -> bool:
         """Heartbeats had worked on such a port, or the peer's MAC was never told: an ARP answer can be anybody's."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from .events import DataKept, Extend, HandoverEnded, KeepData, RestartRequested, Send
+from .expiry import grace_s
 from .model import NEVER, Beat, Kind, Motive, Phase, Role
 
 if TYPE_CHECKING:
@@ -182,6 +183,11 @@ class Restart:
     def peer_away(self) -> bool:
         """Return whether the other gateway's agent is being restarted, and has time left."""
         return self.core.now < self.peer_until
+
+    def peer_grace_s(self) -> float:
+        """Return how long the other gateway's addresses can outlast their lease, s: a restart's long one ends later."""
+        extended_s = self.peer_until - self._peer_said_at if self.peer_until > -NEVER else 0.0
+        return grace_s(max(self.core.plan.timing.lease_s, extended_s))
 
     def carrier(self, port: str, up: bool) -> None:
         """Take note of a port's carrier."""
