@@ -13,6 +13,7 @@ from flask_hsmx_cluster.decision.restart import RESTART_LEAST_S
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld
+from .kernel import latest_s
 from .wires import Wire
 from .world import ALL_PATHS, World
 
@@ -86,6 +87,14 @@ def _power_on(world: World, fault: Fault) -> None:
 
 def _kill(world: World, fault: Fault) -> None:
     world.kill(fault.who)
+
+
+def _late_lease(world: World, fault: Fault) -> None:
+    """The agent dies, and another address sets the kernel's timer back. ``how`` is the share of the longest delay."""
+    machine = world.machines[fault.who]
+    world.kill(fault.who)
+    if machine.holds():
+        machine.expires_late(fault.how * latest_s(machine.leased_for_s))
 
 
 def start_again(world: World, fault: Fault) -> None:
@@ -223,6 +232,17 @@ def _lan_dead(world: World, fault: Fault) -> None:
 def _lan_alive(world: World, fault: Fault) -> None:
     world.lan_up[fault.who] = True
     world.watch()
+
+
+def _native_vlan_dead(world: World, fault: Fault) -> None:
+    """A trunk loses its untagged network, and still carries the tagged ones."""
+    world.lan.tagged_only.add(fault.who)
+    _lan_dead(world, fault)
+
+
+def _native_vlan_alive(world: World, fault: Fault) -> None:
+    world.lan.tagged_only.discard(fault.who)
+    _lan_alive(world, fault)
 
 
 def _wrong_vlan(world: World, fault: Fault) -> None:
@@ -380,6 +400,7 @@ KINDS: dict[str, Kind] = {
     "power_off": Kind(_power_off, _power_on, _lasting(0.5, 10, which=lambda d: d.choice(["", "switch"])), 4),
     "boot_both": Kind(_boot_both, _both_on, _lasting(0.5, 4, how=lambda d: d.choice([0.0, 0.05, d.uniform(0, 3)]))),
     "kill": Kind(_kill, start_again, _lasting(0.05, 6), 4),
+    "late_lease": Kind(_late_lease, start_again, _lasting(2, 12, how=lambda d: d.uniform(0.5, 1)), 3),
     "crash_between": Kind(_crash_between, start_again, _lasting(0.5, 4, how=lambda d: d.randint(1, 40)), 6),
     "freeze": Kind(_freeze, _thaw, _lasting(0.05, 6), 3),
     "freeze_between": Kind(_freeze_between, _untrap, _lasting(0.2, 5, how=lambda d: d.randint(1, 40)), 6),
@@ -395,6 +416,7 @@ KINDS: dict[str, Kind] = {
     "corruption": Kind(*_wires("damaged"), _lasting(1, 10, how=lambda d: d.uniform(0.05, 0.3), which=_some_wires), 1),
     "lan_cable": Kind(_unplug, _plug, _lasting(0.1, 8), 3),
     "lan_dead": Kind(_lan_dead, _lan_alive, _lasting(0.5, 8), 3),
+    "native_vlan_dead": Kind(_native_vlan_dead, _native_vlan_alive, _lasting(0.5, 14), 3),
     "wrong_vlan": Kind(_wrong_vlan, _lan_alive, _lasting(0.5, 14), 2),
     "lan_deaf": Kind(_lan_deaf, _lan_hears, _lasting(0.5, 14), 1),
     "bounce": Kind(_bounce, _bounced, _lasting(1, 8)),

@@ -18,7 +18,8 @@ from flask_hsmx_cluster.decision.passive import FORGEABLE
 
 from .arbiter import VAIN_S, ArbiterWorld
 from .faults import Fault, settle_s
-from .machine import EXPIRES_LATE_S, Machine
+from .kernel import latest_s
+from .machine import Machine
 from .operators import SOMEBODY
 from .services import SILENT_LEASES
 from .single_fault import MOVES_ALWAYS, STATED, nothing_to, parts, single_fault
@@ -84,8 +85,8 @@ INVARIANTS: tuple[Invariant, ...] = (
     Invariant("two_unattended",
               "Where an agent is dead, and the other one could not see its port, or it, or only answers that could be "
               "forged, when it claimed, or settings gave it the address later, the kernel ends its lease.",
-              "a lease and 0.6 s",
-              lambda timing, _data: timing.lease_s + EXPIRES_LATE_S[-1] + TWO_MOST_S),
+              "a lease, the kernel's delay, and 50 ms",
+              lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + TWO_MOST_S),
     Invariant("two_required",
               "Where an arbiter is required, no address is answered by two gateways, parted or not.", "never",
               lambda _timing, _data: 0.0),
@@ -259,7 +260,7 @@ class Checks:
         Its agent is dead or stands still. The lease ends that.
         """
         ends = [
-            one.leased_at + one.leased_for_s + EXPIRES_LATE_S[-1] + TWO_MOST_S
+            one.leased_at + one.leased_for_s + latest_s(one.leased_for_s) + TWO_MOST_S
             for one in self.world.machines.values() if not self._attended(one) or self._left_behind(one)
         ]  # fmt: skip
         unseen = self._out_of_sight or any(map(self._moved_in, self.world.machines.values()))

@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.agent.heartbeat.frames import PortFrames
 from flask_hsmx_cluster.network.announce import Frames
-from flask_hsmx_cluster.network.wire import AddressClaim, Frame, HeartbeatFrame, OtherFrame
+from flask_hsmx_cluster.network.wire import _FILTER, AddressClaim, Frame, HeartbeatFrame, OtherFrame, parse
+
+from .kernel import SERVICE_TAG, received, tagged
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -26,6 +28,15 @@ FRAME_S = 0.0005
 GUEST_EVERY_S, GUEST_BELIEVES_S = 1.0, 5.0
 #: A guest keeps a neighbour this long without looking again, s.
 CACHE_S = 30.0
+
+
+def arp_probe(mac: bytes) -> bytes:
+    """Return the bytes of a guest's ARP request from no address."""
+    return BROADCAST + mac + bytes.fromhex("0806 0001 0800 06 04 0001") + mac + bytes(10) + bytes((10, 0, 0, 7))
+
+
+#: What the guests of a trunk's other VLANs send.
+TAGGED = (tagged(arp_probe(b"\xc2\0\0\0\0\1"), 100), tagged(arp_probe(b"\xc2\0\0\0\0\2"), 200, 5, SERVICE_TAG))
 
 
 def frames_of(mac: bytes, address: str, references: bool = False) -> PortFrames:
@@ -116,10 +127,19 @@ class Lan:
         self.world = world
         self.answered = set(world.machines)  #: the gateways that get answers from the reference address
         self.deaf: set[str] = set()  #: gateways whose port sends, and hears nothing
+        self.tagged_only: set[str] = set()  #: gateways whose port passes tagged frames, whatever ``lan_up`` says
         self.forged_until = float("-inf")  #: until then a guest answers each question in the other gateway's name
         self.guests = [Guest(world, index) for index in range(guests)]
         for index, guest in enumerate(self.guests):
             world.at(GUEST_EVERY_S * (index + 1) / guests, guest.live)
+
+    def trunk(self) -> None:
+        """Put other VLANs on both cables from now on. The shipped socket filter decides what the agents hear of it."""
+        for frame in filter(None, (parse(received(_FILTER, data)) for data in TAGGED)):
+            for machine in self.world.machines.values():
+                if self.hears(machine) or (machine.name in self.tagged_only and machine.carrier["lan0"]):
+                    self.world.at(FRAME_S, machine.sees, frame)
+        self.world.at(GUEST_EVERY_S / 2, self.trunk)
 
     def leave(self, machine: Machine) -> None:
         """Put a gateway's port into another VLAN, until ``lan_up`` says that it is back. Somebody is heard there."""

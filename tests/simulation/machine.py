@@ -30,6 +30,7 @@ from flask_hsmx_cluster.network.wire import Frame
 from .clocks import Clocks
 from .database import Database
 from .disk import SimulatedClerk
+from .kernel import latest_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
 from .services import Followers
 from .wires import SOCKET_HOLDS, SimulatedPath
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
 
 CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
-#: How late the kernel ends a lease, s: it rounds the time, and its timer wheel rounds it again (measured).
-EXPIRES_LATE_S = (0.01, 0.1, 0.25, 0.52)
+#: How late the kernel usually ends a lease, s (measured). Every fourth one ends as late as it can.
+USUALLY_LATE_S = (0.01, 0.1, 0.52)
 SLOW_TICK_S, SLOW_EARLY_S, LONGEST_SLEEP_S = 1.0, 0.2, 0.5
 #: What has not been read in one turn is read in the next, after this time, s.
 AGAIN_S = 0.00005
@@ -408,11 +409,16 @@ class Machine:
         if address != self.held:
             self.changed_at = world.now
         self.held, self.leased_at, self.leased_for_s = address, world.now, lease_s
-        self.lease_until = world.now + lease_s / self.clocks.rate + world.dice.choice(EXPIRES_LATE_S)
+        self.expires_late(world.dice.choice((*USUALLY_LATE_S, latest_s(lease_s))))
         if fresh:
             world.watch()
             if core is None or core.role is not Role.ACTIVE:  # others' additions are told then
                 self._wake(self._kernel_told)
+
+    def expires_late(self, late_s: float) -> None:
+        """Have the kernel remove the address so long after the end of its present lease."""
+        world = self.world
+        self.lease_until = max(world.now, self.leased_at + self.leased_for_s / self.clocks.rate + late_s)
         if self._expiry_at > self.lease_until or self._expiry_at < world.now:
             self._expiry_at = self.lease_until
             world.at(self.lease_until - world.now, self._expires)

@@ -164,6 +164,7 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     interval_s, lease_s = world.timing.interval_s / 2, world.timing.lease_s / 2
     world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S[0], 4 * interval_s, lease_s))
     world.wall_factor, world.references, world.preferred = wall_factor, True, case.preferred
+    world.lan.trunk()
     checks, injected = Checks(world, world.now), Counter[str]()
     try:
         world.form()

@@ -15,6 +15,7 @@ from .faults import NEEDS_ARBITER, Fault
 STATED: dict[str, bounds.Fault] = {
     "power_off": bounds.Fault.POWER_OFF,
     "kill": bounds.Fault.AGENT_THAWED,
+    "late_lease": bounds.Fault.AGENT_THAWED,
     "crash_between": bounds.Fault.AGENT_THAWED,
     "freeze": bounds.Fault.AGENT_THAWED,
     "freeze_between": bounds.Fault.AGENT_THAWED,
@@ -46,6 +47,7 @@ STATED: dict[str, bounds.Fault] = {
     "lan_cable": bounds.Fault.LAN_CABLE,
     "bounce": bounds.Fault.LAN_CABLE,
     "lan_dead": bounds.Fault.DEAD_LAN,
+    "native_vlan_dead": bounds.Fault.DEAD_LAN,
     "wrong_vlan": bounds.Fault.DEAD_LAN,
     "lan_deaf": bounds.Fault.DEAF_LAN,
     "pause": bounds.Fault.PAUSE,
@@ -143,6 +145,8 @@ def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bo
             if fault.lasts < noticed_s:  # it is back before that
                 noticed_s += _back_early_s(site)
             none_s = noticed_s
+        case bounds.Fault.AGENT_DEAD if fault.kind == "late_lease":
+            pass  # it dies between two turns, so it has told of its last renewal
         case bounds.Fault.AGENT_DEAD | bounds.Fault.AGENT_THAWED:
             none_s += WRONG_MOMENT_S
         case bounds.Fault.PAUSE if stalled:

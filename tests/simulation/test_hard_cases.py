@@ -8,7 +8,8 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Motive, Phase
 from flask_hsmx_cluster.network.wire import AddressClaim
 
-from .machine import EXPIRES_LATE_S, MACS, Machine
+from .kernel import latest_s
+from .machine import MACS, Machine
 from .world import ADDRESS, ALL_PATHS, World, active
 
 CARD = Cause(CauseKind.SERVICE, 0)
@@ -92,7 +93,7 @@ def test_nor_does_it_once_the_switch_was_restarted(world: World) -> None:
 def test_no_lost_probes_end_a_hold(seed: int) -> None:
     """Rule 4: the agent of A is dead, its kernel answers, and one frame of three is lost.
 
-    The kernel ends a lease up to 0.52 s late: so long a lost burst may make two, never before the lease's end.
+    The kernel ends a lease up to 1.1 s late: so long a lost burst may make two, never before the lease's end.
     """
     world = World(seed)
     world.form()
@@ -102,7 +103,7 @@ def test_no_lost_probes_end_a_hold(seed: int) -> None:
     assert world.machines["b"].core is not None and world.machines["b"].core.phase is Phase.HOLDING
     world.loss = 0.3
     world.run(world.timing.lease_s + 2.5)
-    assert active(world) == ["b"] and world.both < EXPIRES_LATE_S[-1], world.log
+    assert active(world) == ["b"] and world.both < latest_s(world.timing.lease_s), world.log
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -121,10 +122,9 @@ def test_where_frames_are_lost_more_questions_end_a_hold_or_begin_none(seed: int
 def test_one_lost_answer_after_the_lease_is_no_silence(world: World) -> None:
     """Rule 4: A's kernel ends the lease as late as it can, and meanwhile one question is lost."""
     a, b = world.machines["a"], world.machines["b"]
-    while a.lease_until - a.leased_at - world.timing.lease_s < EXPIRES_LATE_S[-1] - 0.01:
-        world.run(0.01)
+    a.expires_late(latest_s(a.leased_for_s))
     world.kill("a")
-    world.run(a.lease_until - 0.3 - world.now)
+    world.run(a.lease_until - 0.35 - world.now)
     assert b.core is not None and b.core.passive.hold is not None and b.core.passive.hold.expiry < world.now
     world.loss = 1.0
     while not any(port.unanswered for port in b.core.ports.values()):
@@ -139,7 +139,7 @@ def test_one_lost_answer_after_the_lease_is_no_silence(world: World) -> None:
 def test_who_claimed_out_of_hold_releases_when_the_other_one_still_answers(world: World) -> None:
     """Rule 4: A's kernel held the address longer than any lease lasts; its answer is a double hold."""
     world.kill("a")
-    world.run(world.timing.lease_s + 1)
+    world.run(world.timing.lease_s + 1.5)
     assert active(world) == ["b"]
     world.machines["a"].leases(ADDRESS, world.timing.lease_s)
     world.machines["b"].sees(AddressClaim(MACS["a"], ADDRESS))

@@ -14,11 +14,15 @@ from flask_hsmx_cluster.decision.model import NEVER, Timing
 from flask_hsmx_cluster.decision.neighbours import LEARNED_S
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
+from .repeats import thorough_after
 from .test_restart_and_preference import formed
 from .world import World, active
 
 #: What can stay broken on one gateway while the other one is well.
-LASTING = ["lan_dead", "wrong_vlan", "lan_deaf", "lan_cable", "power_off", "kill", "freeze", "pause", "kernel_refuses"]
+LASTING = [
+    "lan_dead", "native_vlan_dead", "wrong_vlan", "lan_deaf", "lan_cable", "power_off", "kill", "freeze", "pause",
+    "kernel_refuses",
+]  # fmt: skip
 #: A network whose carrier stays up and that reaches nobody moves the role within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
 #: By then each gateway knows who else is heard on its port, s.
@@ -27,13 +31,14 @@ ACQUAINTED_S = LEARNED_S + 5
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
-@pytest.mark.parametrize("seed", range(80))
+@pytest.mark.parametrize("seed", thorough_after(30, range(80)))
 def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
     data, services = dice.random() < 0.5, dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)
     lasts = dice.choice(LASTING)
     world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # who is heard elsewhere may not be known yet
+    world.lan.trunk()
     world.form()
     world.run(dice.uniform(1, 30))
     missing = {*LEFT_OUT, *NEEDS_ARBITER, *(() if data else NEEDS_DATA), *(() if services else NEEDS_SERVICES)}

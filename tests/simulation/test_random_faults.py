@@ -7,6 +7,7 @@ import pytest
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Motive
 
+from .repeats import thorough_after
 from .world import World, active
 
 #: Longest time on two gateways that a fault short of total isolation may cause, s.
@@ -56,7 +57,7 @@ def heal(world: World) -> None:
             world.set_carrier(name, "lan0", True)
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", thorough_after(30, range(100)))
 def test_random_faults(seed: int) -> None:
     world = World(seed)
     world.form()

@@ -16,6 +16,7 @@ from .faults import KINDS, NEEDS_ARBITER, Fault
 from .hours import kept, one_seed, run_seeds, summary
 from .invariants import INVARIANTS, NAMES, Violation
 from .machine import SimulatedLease
+from .repeats import thorough_after
 from .run import Case, episodes, lossy, run
 from .shrink import shrink
 from .source import digest
@@ -26,7 +27,7 @@ CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
 SEEDS, MINUTES = range(1, 41), 10.0
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", thorough_after(12, SEEDS))
 def test_nothing_breaks(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
     assert case.faults is not None and len(case.faults) >= MINUTES

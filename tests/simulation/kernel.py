@@ -1,0 +1,66 @@
+"""Two things that Linux does, modelled without the product's figures: it ends leases late, and it filters frames."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+
+#: The choices for ``CONFIG_HZ``.
+TICKS_PER_S = (100, 250, 300, 1000)
+#: The timer for addresses: it takes what ends within 20 ms, is rounded up, and pauses after each run, s.
+EARLY_S, ROUNDED_S, PAUSE_S = 0.02, 0.25, 1.0
+#: EtherTypes of tags: 802.1Q and 802.1ad.
+CUSTOMER_TAG, SERVICE_TAG = b"\x81\x00", b"\x88\xa8"
+#: Where a filter finds the tag that the kernel has stripped, and whether there was one.
+_TAG, _TAG_PRESENT = 2**32 - 0x1000 + 44, 2**32 - 0x1000 + 48
+
+
+@cache
+def latest_s(lease_s: float) -> float:
+    """Return how late the worst kernel ends a lease, s."""
+    return max(
+        max(PAUSE_S - EARLY_S + _slot_s(PAUSE_S, hz), ROUNDED_S + _slot_s(lease_s + ROUNDED_S, hz))
+        for hz in TICKS_PER_S
+    )
+
+
+def _slot_s(timeout_s: float, hz: int) -> float:
+    """Each level of the timer wheel reaches 63 slots ahead. The next level's slots are eight times as long."""
+    ticks = 1
+    while timeout_s * hz >= 63 * ticks:
+        ticks *= 8
+    return ticks / hz
+
+
+def tagged(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
+    """Return a frame with one more tag, as the outermost one."""
+    return frame[:12] + kind + (priority << 13 | vlan).to_bytes(2, "big") + frame[12:]
+
+
+def received(program: Sequence[tuple[int, int, int, int]], frame: bytes, former_tag: int = 0) -> bytes:
+    """Return what a packet socket with this classic BPF program reads of a frame; nothing if it is dropped.
+
+    :param former_tag: the socket is on a VLAN's own port. Older kernels mark that tag as absent, and leave its value.
+    """
+    beside = {_TAG: former_tag, _TAG_PRESENT: 0}
+    if frame[12:14] in (CUSTOMER_TAG, SERVICE_TAG):
+        beside, frame = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}, frame[:12] + frame[16:]
+    value = line = 0
+    while True:
+        code, if_true, if_false, operand = program[line]
+        line += 1
+        match code:
+            case 0x20:
+                value = beside[operand]
+            case 0x28:
+                value = int.from_bytes(frame[operand : operand + 2], "big")
+            case 0x30:
+                value = frame[operand]
+            case 0x15:
+                line += if_true if value == operand else if_false
+            case 0x45:
+                line += if_true if value & operand else if_false
+            case 0x06:
+                return frame[:operand]
+            case _:
+                raise NotImplementedError(f"BPF instruction {code:#x}")

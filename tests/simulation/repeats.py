@@ -1,0 +1,12 @@
+"""Repetitions of one kind: the default suite runs the first few, and the thorough one all."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+
+def thorough_after(count: int, seeds: Sequence[int]) -> list[object]:
+    """Return seeds as parameters of a test, all but the first ones marked as thorough."""
+    return [*seeds[:count], *(pytest.param(seed, marks=pytest.mark.thorough) for seed in seeds[count:])]

@@ -1,0 +1,65 @@
+"""The kernel removes a dead agent's address as late as it can: the other gateway waits for that, and no longer."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.decision import bounds, events
+from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
+from flask_hsmx_cluster.decision.restart import RESTART_MOST_S
+
+from .kernel import latest_s
+from .test_arbiter import formed
+from .test_asking import most_in_a_second
+from .world import World
+
+#: The lease of the settings, and that of a restart from which the agent does not come back, s.
+LEASES = [(2, 0), (14, 0), (30, 0), (2, 15), (2, 30), (2, 60)]
+
+
+def agent_ends(world: World, restart_s: int = 0, share: float = 1.0) -> float:
+    """End the active agent, and return in how many seconds its address goes.
+
+    :param share: of the kernel's longest delay.
+    """
+    machine = world.machines["a"]
+    if restart_s:
+        machine.tell(events.RestartRequested(restart_s))
+        world.run(0.1)
+        assert machine.leased_for_s == restart_s
+    world.kill("a")
+    machine.expires_late(share * latest_s(machine.leased_for_s))
+    return machine.lease_until - world.now
+
+
+def test_the_stated_bound_covers_every_lease_on_every_kernel() -> None:
+    for lease_s in range(2, RESTART_MOST_S + 1):
+        assert lease_s + latest_s(lease_s) <= bounds.relieved_s(Timing(lease_s=lease_s))
+
+
+@pytest.mark.parametrize("share", [0.73, 0.85, 1.0])
+@pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)
+def test_a_late_end_is_seen_at_once_with_few_probes(lease_s: int, restart_s: int, share: float) -> None:
+    world = World(1, Timing(lease_s=lease_s))
+    world.form()
+    world.forget_figures()
+    world.run(agent_ends(world, restart_s, share) + 1)
+    assert world.serving() == ["b"] and world.both == 0, world.log
+    assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
+    assert most_in_a_second(world.machines["b"].asked) <= 22, "what docs/deciding.md says"
+
+
+@pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)
+def test_never_two_with_a_required_arbiter(lease_s: int, restart_s: int) -> None:
+    """The active gateway is cut off from everything. Its last renewal comes just before its proof is too old."""
+    world = formed(ArbiterUse.REQUIRED, timing=Timing(lease_s=lease_s))
+    machine, timing = world.machines["a"], world.timing
+    if restart_s:
+        agent_ends(world, restart_s)
+    world.reaches["a"] = False
+    world.isolate(carriers=False)
+    if machine.core is not None:
+        world.run(machine.core.arbiter.echoed_at + timing.proof_s - 0.001 - world.now)
+        machine.perform([events.Renew()])
+    world.run(agent_ends(world) + 2)
+    assert world.serving() == ["b"] and world.both == 0, world.log

@@ -1,0 +1,29 @@
+"""VLANs on the same cable: their guests say nothing about the port's own network."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.network.wire import _FILTER
+
+from .faults import Fault, inject
+from .kernel import received, tagged
+from .lan import ELSEWHERE_MAC, arp_probe
+from .test_lasting_faults import ACQUAINTED_S, DEAD_LAN_S
+from .world import World
+
+
+@pytest.mark.parametrize(("broken", "serves", "reigns"), [("a", "b", 2), ("b", "a", 1)])
+def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken: str, serves: str, reigns: int) -> None:
+    world.lan.trunk()
+    world.run(ACQUAINTED_S)
+    inject(world, Fault(0, "native_vlan_dead", broken, 30))
+    world.run(40)
+    assert world.serving() == [serves] and len(world.reigns) == reigns, world.log
+    assert world.none_longest <= DEAD_LAN_S and world.both == 0
+
+
+def test_the_port_of_a_vlan_hears_that_vlan_and_none_within_it() -> None:
+    frame = arp_probe(ELSEWHERE_MAC)
+    assert received(_FILTER, frame, former_tag=100) == frame
+    assert not received(_FILTER, tagged(frame, 7), former_tag=100)
