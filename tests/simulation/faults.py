@@ -317,6 +317,18 @@ def _attribute(path: str, bad: Any, good: Any) -> tuple[Callable[[World, Fault],
             lambda world, fault: put(world, fault, good))  # fmt: skip
 
 
+def _own_address_lost(world: World, fault: Fault) -> None:
+    """A typing error takes the port's own address; a flush takes the shared one, too."""
+    machine = world.machines[fault.who]
+    machine.set_own_address(False)
+    if fault.which == "flush":
+        machine.flush()
+
+
+def _own_address_back(world: World, fault: Fault) -> None:
+    world.machines[fault.who].set_own_address(True)
+
+
 def _database_crash(world: World, fault: Fault) -> None:
     database = world.machines[fault.who].database
     database.crash()
@@ -422,6 +434,8 @@ KINDS: dict[str, Kind] = {
     "bounce": Kind(_bounce, _bounced, _lasting(1, 8)),
     "reference_dead": Kind(_reference_dead, _reference_back, _lasting(5, 20), 1),
     "guest_has_address": Kind(_claimed_by_guest, _nothing, _lasting(0.5, 6, which=lambda d: d.choice(["", "forged"]))),
+    "own_address_lost": Kind(_own_address_lost, _own_address_back,
+                             _lasting(0.5, 20, which=lambda d: d.choice(["", "flush"])), 3),
     "kernel_refuses": Kind(*_attribute("refuses", True, False), _lasting(0.5, 6), 1),
     "kernel_refuses_one": Kind(*_attribute("refuses_one", True, False), _lasting(0.1, 20), 1),
     "disk_slow": Kind(*_attribute("clerk.delay_s", None, 0.01), _lasting(1, 8, how=lambda d: d.uniform(0.2, 3)), 1),

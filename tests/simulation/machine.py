@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import socket
+import struct
 from collections.abc import Callable
 from functools import partial
-from ipaddress import ip_interface
+from importlib.util import find_spec
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -23,7 +25,8 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Role, Term
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.network.addresses import Refusal, SharedAddress
+from flask_hsmx_cluster.network.addresses import Refusal
+from flask_hsmx_cluster.network.messages import RTM_DELADDR, RTM_NEWADDR
 from flask_hsmx_cluster.network.netlink import KernelAddress
 from flask_hsmx_cluster.network.wire import Frame
 
@@ -32,11 +35,17 @@ from .database import Database
 from .disk import SimulatedClerk
 from .kernel import latest_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
+from .routes import DEVICE, GUESTS, OWN_ADDRESSES, brings_route, on_port
 from .services import Followers
 from .wires import SOCKET_HOLDS, SimulatedPath
 
 if TYPE_CHECKING:
     from .world import World
+
+#: The simulator also judges earlier versions of the package, which send no pings.
+PINGS = find_spec("flask_hsmx_cluster.agent.heartbeat.pinger") is not None
+if PINGS:
+    from .pings import Pings
 
 CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
@@ -47,7 +56,6 @@ SLOW_TICK_S, SLOW_EARLY_S, LONGEST_SLEEP_S = 1.0, 0.2, 0.5
 AGAIN_S = 0.00005
 #: A timer comes a little late, never early.
 WAKES_LATE_S = 0.00002
-DEVICE = 1
 
 
 class Crash(BaseException):
@@ -60,7 +68,8 @@ class SimulatedLease:
     def __init__(self, machine: Machine, address: str) -> None:
         self.machine, self.address = machine, address
         self.keys = frozenset({(DEVICE, address)})
-        self.addresses = [SharedAddress(ip_interface(address), "lan0", DEVICE)]
+        self.addresses = self.networks = [on_port(address, machine.own_address)]
+        self.brings_route = brings_route(self.addresses[0])
         self.refused: dict[tuple[int, str], Refusal] = {}
         self._held = False
 
@@ -94,6 +103,7 @@ class SimulatedLease:
         self.refused = dict.fromkeys(self.keys, Refusal("Permission denied", times)) if refused else {}
         if machine.refuses:
             raise NetworkError("Permission denied")
+        machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route
         machine.leases(self.address, lease_s or machine.plan_lease_s)
 
 
@@ -157,6 +167,8 @@ class Machine:
         self.carrier = {"lan0": True, "sync0": True, "backup0": True}
         self.clocks = Clocks(world)
         self.held, self.leased_at, self.leased_for_s, self.lease_until = "", 0.0, 0.0, float("-inf")
+        self.own_address = OWN_ADDRESSES[name]  #: of its port to the guests; "" while that is lost
+        self.prefixlen, self.leased_route = 32, False  #: of the shared address, and whether a route came with it
         self.began_at = float("-inf")  #: when its last reign began
         self.changed_at = float("-inf")  #: when it took another address than it had before
         self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
@@ -177,6 +189,7 @@ class Machine:
         self.maintenance = False
         self.ends_maintenance_at = 0.0
         self.stopping = False  #: its agent was asked to end
+        self._pings: Pings | None = None
         self._ready: dict[Callable[[], None], None] = {}
         self._due = self._slow_at = float("inf")
         self._timer_at = self._expiry_at = float("inf")
@@ -203,6 +216,7 @@ class Machine:
                 self.keeper.load(), now, claim, self.maintenance,
             )  # fmt: skip
             self.frozen = False
+            self._pings = Pings(self) if PINGS else None
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
                 self._guarded(lambda session: session.start_clean())
@@ -231,7 +245,8 @@ class Machine:
             "announcer": Announcer(self.wire), **self._hands(),
         }  # fmt: skip
         self.session = SimulatedSession(
-            core=core, codec=codec, link_index={}, references=frozenset({REFERENCE} if world.references else ()),
+            core=core, codec=codec, link_index={"lan0": DEVICE},
+            references=frozenset({REFERENCE} if world.references else ()),
             ended=self.handovers.append, hear_additions=lambda _on: None, **anything,
         )  # fmt: skip
         self.session.machine = self
@@ -280,6 +295,8 @@ class Machine:
             if self.session is session and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
                 self._slow_at = now + SLOW_TICK_S
                 session.slow_tick(now)
+                if self._pings:
+                    self._pings.tick(session, now)
                 self.keeper.tick(session.core, degraded_since(session.core), now)
         except Crash:
             if self.session is session:
@@ -375,10 +392,32 @@ class Machine:
 
     def answers(self) -> bool:
         """Return whether guests who know this gateway's MAC reach the address."""
-        return self.holds() and not self.paused and self.world.lan.hears(self)
+        return self.holds() and not self.paused and self.world.lan.hears(self) and self.routed()
+
+    def routed(self) -> bool:
+        """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
+        return bool(self.own_address) or (self.leased_route and self.holds())
+
+    def route_to(self, _guest: bytes) -> SimpleNamespace:
+        return SimpleNamespace(device=DEVICE if self.routed() else 0, local=False)
 
     def addresses(self) -> list[KernelAddress]:
-        return [KernelAddress(DEVICE, self.held, 32, self.valid_s())] if self.holds() else []
+        own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []
+        return own + ([KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds() else [])
+
+    def set_own_address(self, there: bool) -> None:
+        """Somebody else adds or removes the port's own address."""
+        address = OWN_ADDRESSES[self.name]
+        self.own_address = address if there else ""
+        self.world.watch()
+        self._wake(partial(self._address_event, RTM_NEWADDR if there else RTM_DELADDR, address))
+
+    def flush(self) -> None:
+        """Somebody else removes the shared address."""
+        if self.holds() and not self.paused:
+            self.drops()
+            self.lost_at = self.world.now
+            self._wake(partial(self._address_event, RTM_DELADDR, self.held))
 
     def goes_on_in(self, term: Term) -> bool:
         """Return whether a claim is a restarted agent's, whose kernel has kept the address since: no new reign.
@@ -537,6 +576,11 @@ class Machine:
     def _carrier(self, port: str, up: bool) -> None:
         if self.session:
             self.session.tell(events.Carrier(port, up))
+
+    def _address_event(self, kind: int, address: str) -> None:
+        body = struct.pack("=BBxxIHH4s", socket.AF_INET, GUESTS.prefixlen, DEVICE, 8, 1, socket.inet_aton(address))
+        if self.session:
+            self.session.netlink([(kind, 0, memoryview(body))])
 
     def _kernel_told(self) -> None:
         if self.session:

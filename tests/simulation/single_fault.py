@@ -31,6 +31,7 @@ STATED: dict[str, bounds.Fault] = {
     "reordering": bounds.Fault.CABLES,
     "corruption": bounds.Fault.CABLES,
     "guest_has_address": bounds.Fault.PASSIVE,
+    "own_address_lost": bounds.Fault.PASSIVE,
     "wall_step": bounds.Fault.PASSIVE,
     "reference_dead": bounds.Fault.PASSIVE,
     "take_over": bounds.Fault.PASSIVE,

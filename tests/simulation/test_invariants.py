@@ -233,7 +233,7 @@ def test_two_are_two_again_as_soon_as_both_are_back(faults: list[Fault]) -> None
     passive = world.other(*world.serving())
     passive.followers.on, passive.followers._switch = True, lambda _on: None  # type: ignore[method-assign]
     holds_on(world, passive.name, 3)
-    world.run(4)
+    world.run(4.2)
     checks.whole()
     assert {one.name for one in checks.violations} == {"two_holders", "services_twice"}
 

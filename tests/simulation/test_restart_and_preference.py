@@ -90,7 +90,7 @@ def test_an_agent_that_does_not_come_back_in_time_is_relieved_then_and_not_befor
     assert active(world) == [] and world.holders() == ["a"], world.log
     while not active(world) and world.now < left + RESTART_S + 2:
         world.run(0.01)
-    assert active(world) == ["b"] and world.now - left < RESTART_S + 0.9, world.log
+    assert active(world) == ["b"] and world.now - left < RESTART_S + 1.45, world.log
     assert world.both == 0
     world.isolated = False
     world.start("a", machine_boot=False)

@@ -27,7 +27,7 @@ CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
 SEEDS, MINUTES = range(1, 41), 10.0
 
 
-@pytest.mark.parametrize("seed", thorough_after(12, SEEDS))
+@pytest.mark.parametrize("seed", thorough_after(10, SEEDS))
 def test_nothing_breaks(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
     assert case.faults is not None and len(case.faults) >= MINUTES

@@ -264,6 +264,8 @@ class World:
         if self.cut and (path in self.cut or f"{path}:{sender}" in self.cut):
             return False
         a, b = self.machines["a"], self.machines["b"]
+        if path == "service" and not (a.own_address and b.own_address):
+            return False
         if port == "lan0":
             return self.lan.carries(self.machines[sender])
         return a.carrier[port] and b.carrier[port] and a.powered and b.powered

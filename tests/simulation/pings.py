@@ -1,0 +1,39 @@
+"""The shipped look at what guests get, with its pings on the simulated network."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+from flask_hsmx_cluster.agent.heartbeat.pinger import Pinger
+from flask_hsmx_cluster.agent.heartbeat.reachability import Reachability
+from flask_hsmx_cluster.agent.heartbeat.session import Session
+from flask_hsmx_cluster.network.echo import Question
+
+if TYPE_CHECKING:
+    from .machine import Machine
+
+
+class Pings:
+    """An agent's echo socket, and what its loop does with it once a second."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._answers: set[bytes] = set()
+        self._reachability = Reachability(Pinger(lambda: self))  # type: ignore[arg-type, return-value]
+
+    def tick(self, session: Session, now: float) -> None:
+        if now >= session.reconciler.due_at:
+            session.reconcile()
+        self._reachability.tick(session)
+
+    def ask(self, question: Question, insist: bool) -> bool:
+        world, peer = self._machine.world, self._machine.peer
+        lost = world.loss and all(world.dice.random() > (1 - world.loss) ** 2 for _ in range(2 if insist else 1))
+        if world.lan.between() and peer.answers() and peer.holds(socket.inet_ntoa(question.target)) and not lost:
+            self._answers.add(question.target)
+        return True
+
+    def answers(self) -> set[bytes]:
+        found, self._answers = self._answers, set()
+        return found

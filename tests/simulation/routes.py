@@ -1,0 +1,54 @@
+"""Whether a kernel has a route to the guests without the port's own address: the shipped lease's messages decide."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from functools import cache
+from ipaddress import ip_interface, ip_network
+
+from flask_hsmx_cluster.network.addresses import AddressLease, SharedAddress, placed
+from flask_hsmx_cluster.network.messages import RTM_NEWADDR, RTM_NEWROUTE
+from flask_hsmx_cluster.network.netlink import attributes
+from flask_hsmx_cluster.network.ports import HeldAddress, Port
+
+DEVICE = 1
+GUESTS = ip_network("10.0.0.0/24")
+OWN_ADDRESSES = {"a": "10.0.0.2", "b": "10.0.0.3"}
+_RTA_DST, _RTA_OIF = 1, 4
+
+
+@cache
+def on_port(address: str, own: str) -> SharedAddress:
+    """Return a virtual IP as the shipped code places it beside the port's own address; "" is none."""
+    held = (HeldAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
+    return placed(ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, held))
+
+
+@cache
+def brings_route(address: SharedAddress) -> bool:
+    """Return whether the shipped lease of an address gives the kernel a route to the guests."""
+    kernel = _Netlink()
+    AddressLease(kernel, [address], 2).hold()  # type: ignore[arg-type]
+    return kernel.routed
+
+
+class _Netlink:
+    """Takes every request, and looks for the route."""
+
+    def __init__(self) -> None:
+        self.routed = False
+
+    def attempt(self, batch: Sequence[bytearray]) -> dict[int, int]:
+        for message in batch:
+            kind, prefixlen = struct.unpack_from("=4xH11xB", message)
+            if kind == RTM_NEWADDR:
+                self.routed |= prefixlen == GUESTS.prefixlen
+            elif kind == RTM_NEWROUTE:
+                told = attributes(memoryview(message)[28:])
+                on_device = told[_RTA_OIF] == struct.pack("=I", DEVICE)
+                self.routed |= on_device and ip_network((told[_RTA_DST], prefixlen)) == GUESTS
+        return {}
+
+    def transact(self, batch: Sequence[bytearray], _tolerated: object) -> int:
+        return len(self.attempt(batch))

@@ -1,0 +1,29 @@
+"""A port loses its own address, and the kernel's route to the guests with it."""
+
+from __future__ import annotations
+
+import pytest
+
+from .faults import Fault, inject
+from .world import World
+
+
+@pytest.mark.parametrize("which", ["", "flush"])
+def test_guests_are_served_on_and_after_a_fail_over(world: World, which: str) -> None:
+    for name in "ab":
+        inject(world, Fault(0, "own_address_lost", name, 60, which=which))
+    world.run(15)
+    assert world.serving() == ["a"] and world.none_longest == 0, world.log
+    assert all("own_address_lost" in [note.kind for note in one.notes] for one in world.machines.values())
+    world.fail_over("a")
+    world.run(15)
+    assert world.serving() == ["b"] and world.none_longest < 0.02 and len(world.reigns) == 2, world.log
+
+
+def test_the_role_moves_where_the_kernel_takes_no_route(world: World) -> None:
+    session = world.machines["a"].session
+    assert session is not None
+    session.lease.brings_route = False  # type: ignore[attr-defined]
+    inject(world, Fault(0, "own_address_lost", "a", 60))
+    world.run(15)
+    assert world.serving() == ["b"] and world.none_longest < 3 and world.both == 0, world.log
