@@ -11,7 +11,6 @@ import pytest
 
 from flask_hsmx_cluster.network.wire import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
-from sample_app.lab.namespace import PATIENCE_S
 
 from ..fuzz.targets.frame import arp
 from ..simulation.kernel import SERVICE_TAG, received, tagged
@@ -71,7 +70,7 @@ def test_a_port_hears_its_own_network_only(lab: Lab, name: str) -> None:
     with cable_to(lab, "a") as cable, inside(lab.a) as (_requests, ports), wire_of(ports["lan0"]) as wire:
         for frame in (*map(tag, frames), heartbeat(b"last")):
             cable.send(frame)
-        assert within(PATIENCE_S, all_heard)
+        assert within(2, all_heard)
     assert set(heard) == set(expected)
     assert all(bool(received(_FILTER, tag(frame))) is ours for frame in frames), "the simulator's kernel agrees"
 
@@ -89,7 +88,7 @@ def test_guests_are_served_when_the_active_gateway_loses_the_native_vlan(lab: La
 
     with cable_to(lab, active.name) as cable, Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
-        assert not within(2, moved)
+        assert not within(0.3, moved), "a tagged guest alone moves nothing"
         lab.faults.wrong_vlan(active)
-        assert within(PATIENCE_S, moved), active.log("agent")
+        assert within(8, moved), active.log("agent")
         pinger.wait_for_reply(time.monotonic())

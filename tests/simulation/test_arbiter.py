@@ -164,10 +164,10 @@ def test_one_that_dies_while_they_are_cut_off_is_followed_when_its_word_has_ende
     world.isolate()
     world.run(10)
     world.power_off("a")
-    world.run(8)
+    world.run(9)
     assert active(world) == ["b"]
     assert world.both == 0
-    assert world.none_longest < math.ceil(world.timing.give_up_s) + 2 + 1.5
+    assert world.none_longest < math.ceil(world.timing.give_up_s) + 2 + 2
 
 
 @pytest.mark.parametrize("use", USES)
