@@ -27,8 +27,8 @@ from sample_app.lab.namespace import PATIENCE_S, Namespace
 from ..fuzz.targets.frame import arp
 from ..waiting import within
 
-#: A lease, and half a second (the bound that is stated).
-LEASE_S, MARGIN_S = 2.0, 0.5
+#: A lease, the kernel's delay and the probes (the bound that is stated).
+LEASE_S, MARGIN_S = 2.0, 1.25
 
 
 @pytest.fixture

@@ -70,7 +70,7 @@ LIMITS_TEXT = """\
 FURTHER = """\
 A site that must not have that names an [arbiter](arbiter.md). The page of its cluster has the times with one.
 
-Ten more limits:
+Eleven more limits:
 
 - **One direction alone.** If nothing passes from the active gateway to the passive one, over no wire, the passive one
   cannot tell, and claims. The other way still works: the former active one hears that, and releases as soon as the new
@@ -84,16 +84,20 @@ Ten more limits:
 - **A death in the wrong moment.** An agent that dies between a renewal and the heartbeat that tells of it (about 1 ms)
   has a lease that the other gateway does not know of. By its end the other one asks only every 0.5 s, and takes the
   address so much later.
+- **A dead agent's addresses do not end together.** Its kernel [removes them late](deciding.md#the-end-of-a-lease),
+  IPv4 and IPv6 apart, and half of the IP aliases earlier. The other gateway waits for the last virtual IP. An address
+  that went before is unanswered until then: with a lease of 2 s for up to 1.1 s more, an alias for up to 1.6 s. Where
+  no virtual IP is of an address's family, two gateways may have that address for up to 1.1 s.
 - **A death that nobody hears.** An agent dies, or is restarted, while all heartbeats are lost, and its address alone
   answers still: that can be forged, and counts for two leases. Then both have the address until the dead agent's kernel
-  ends its lease: at most a lease and 0.6 s, also if heartbeats would pass again by then.
+  ends its lease: at most a lease and 1.1 s, also if heartbeats would pass again by then.
 - **Frames that are lost by chance.** Five questions in a row must be lost, and all heartbeats, to look like silence;
   up to ten where heartbeats are being lost. No role has moved for that: not in 24 simulated hours in which every
   fifth frame was lost and the others came up to 50 ms late, and not in the lab, where every fifth frame was lost for
   60 s, 15 times. With a dead agent nothing but the questions is left: two gateways had its address once in 300
-  simulated tries, for 0.09 s. Its kernel ends that after a lease and 0.6 s at most.
+  simulated tries, for 0.09 s. Its kernel ends that after a lease and 1.1 s at most.
 - **A death as another virtual IP comes into force.** An agent that is killed, or stands still, in that very moment
-  leaves the former address or the new one to its kernel: two may have that until the lease ends, after 2.5 s at most.
+  leaves the former address or the new one to its kernel: two may have that until the lease ends, after 3.1 s at most.
 - **A forged answer.** A gateway that starts while the other one is dead waits as long as a guest answers for the
   virtual IP with the dead one's MAC. Your *take over* ends that.
 - **The active gateway's port in another VLAN in which it hears an acquaintance**: a switch with the same MAC in both,

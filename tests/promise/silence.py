@@ -8,8 +8,8 @@ from dataclasses import replace
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.evidence import PortEvidence, Reading
+from flask_hsmx_cluster.decision.expiry import grace_s
 from flask_hsmx_cluster.decision.model import (
-    EXPIRY_LATE_S,
     Cause,
     CauseKind,
     Kind,
@@ -171,7 +171,7 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
 HOLD = Table(
     "It holds",
     "The heartbeats are gone, but the other gateway's MAC answers for the virtual IP. Its links may be broken. Or its "
-    "agent is dead: then its kernel drops the address when the lease ends, up to 0.5 s late, and this gateway takes "
+    "agent is dead: then its kernel drops the address when the lease ends, up to 1.1 s late, and this gateway takes "
     "it. *Silent*: a full burst is unanswered. Where Ethernet heartbeats had worked an answer alone may be forged, "
     "and counts for two leases. Any heartbeat ends a hold at once.",
     (
@@ -194,7 +194,7 @@ HOLD = Table(
             {
                 "runs": (-0.1,),
                 "has just ended": (0.1,),
-                f"ended {EXPIRY_LATE_S} s ago": (EXPIRY_LATE_S + 0.1,),
+                f"ended {grace_s(TIMING.lease_s)} s ago": (grace_s(TIMING.lease_s) + 0.1,),
             },
         ),
     ),

@@ -57,7 +57,7 @@ ARBITER = Table(
         "waits, and asks again",
         "**claims**",
         "**claims** after 1.2 s",
-        "**claims** after 3.8 s",
+        "**claims** after 4.3 s",
         "**releases**",
         "**releases** after 2.0 s",
     ),

@@ -435,7 +435,7 @@ def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
     assert arbiter.ask(1, "c1", "a", timing)
     (first,) = hear(arbiter)
     assert (first.turn, first.word) == (1, Word.GRANTED)
-    assert model.ttl == "6"  # 3.7 s, whole, and 2 s
+    assert model.ttl == "7"  # 4.25 s, whole, and 2 s
     model.owner = "Yg=="
     assert arbiter.ask(2, "c1", "a", timing)
     (second,) = hear(arbiter)

@@ -196,7 +196,7 @@ def test_both_may_serve_while_nothing_passes_between_them() -> None:
     [
         (ArbiterUse.NONE, ["partition"], math.inf),
         (ArbiterUse.ASKED, ["partition"], 1000),
-        (ArbiterUse.ASKED, ["partition", "kill_agent"], 2570),
+        (ArbiterUse.ASKED, ["partition", "kill_agent"], 3150),
         (ArbiterUse.ASKED, ["partition", "kill_etcd"], math.inf),
         (ArbiterUse.ASKED, ["cut_lan", "cut_links"], math.inf),
         (ArbiterUse.REQUIRED, ["partition"], 0),
@@ -429,4 +429,4 @@ def test_an_agent_that_ends_alone_leaves_the_address_with_its_lease(fault: str, 
 def test_a_dead_agent_that_nobody_can_see_may_have_the_address_for_its_lease(
     kinds: tuple[str, ...], unattended: bool
 ) -> None:
-    assert (2000 < bound(kinds).two_ms < 3000) is unattended
+    assert (3000 < bound(kinds).two_ms < 4000) is unattended

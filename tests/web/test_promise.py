@@ -46,7 +46,7 @@ def test_it_counts_with_what_the_addresses_wait_for(client: FlaskClient, formed:
     assert told(client)["power_off"][0] == bare + 1000
 
 
-@pytest.mark.parametrize("required, power_off_ms, isolation_ms", [(False, 1191, 1000), (True, 4891, 0)])
+@pytest.mark.parametrize("required, power_off_ms, isolation_ms", [(False, 1191, 1000), (True, 5441, 0)])
 def test_it_counts_with_the_arbiter(
     client: FlaskClient, formed: FakeAgent, required: bool, power_off_ms: int, isolation_ms: int
 ) -> None:
