@@ -7,6 +7,7 @@ import struct
 from collections.abc import Callable
 from functools import partial
 from importlib.util import find_spec
+from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -69,6 +70,7 @@ class SimulatedLease:
         self.machine, self.address = machine, address
         self.keys = frozenset({(DEVICE, address)})
         self.addresses = self.networks = [on_port(address, machine.own_address)]
+        self.routes = ()
         self.brings_route = brings_route(self.addresses[0])
         self.refused: dict[tuple[int, str], Refusal] = {}
         self._held = False
@@ -189,7 +191,7 @@ class Machine:
         self.maintenance = False
         self.ends_maintenance_at = 0.0
         self.stopping = False  #: its agent was asked to end
-        self._pings: Pings | None = None
+        self.pings: Pings | None = None
         self._ready: dict[Callable[[], None], None] = {}
         self._due = self._slow_at = float("inf")
         self._timer_at = self._expiry_at = float("inf")
@@ -216,7 +218,7 @@ class Machine:
                 self.keeper.load(), now, claim, self.maintenance,
             )  # fmt: skip
             self.frozen = False
-            self._pings = Pings(self) if PINGS else None
+            self.pings = Pings(self) if PINGS else None
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
                 self._guarded(lambda session: session.start_clean())
@@ -295,8 +297,8 @@ class Machine:
             if self.session is session and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
                 self._slow_at = now + SLOW_TICK_S
                 session.slow_tick(now)
-                if self._pings:
-                    self._pings.tick(session, now)
+                if self.pings:
+                    self.pings.tick(session, now)
                 self.keeper.tick(session.core, degraded_since(session.core), now)
         except Crash:
             if self.session is session:
@@ -398,8 +400,8 @@ class Machine:
         """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
         return bool(self.own_address) or (self.leased_route and self.holds())
 
-    def route_to(self, _guest: bytes) -> SimpleNamespace:
-        return SimpleNamespace(device=DEVICE if self.routed() else 0, local=False)
+    def route_to(self, address: bytes) -> SimpleNamespace:
+        return SimpleNamespace(device=DEVICE if ip_address(address) in GUESTS and self.routed() else 0, local=False)
 
     def addresses(self) -> list[KernelAddress]:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []

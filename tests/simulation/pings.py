@@ -20,12 +20,12 @@ class Pings:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._answers: set[bytes] = set()
-        self._reachability = Reachability(Pinger(lambda: self))  # type: ignore[arg-type, return-value]
+        self.reachability = Reachability(Pinger(lambda: self))  # type: ignore[arg-type, return-value]
 
     def tick(self, session: Session, now: float) -> None:
         if now >= session.reconciler.due_at:
             session.reconcile()
-        self._reachability.tick(session)
+        self.reachability.tick(session)
 
     def ask(self, question: Question, insist: bool) -> bool:
         world, peer = self._machine.world, self._machine.peer

@@ -14,7 +14,8 @@ def test_guests_are_served_on_and_after_a_fail_over(world: World, which: str) ->
         inject(world, Fault(0, "own_address_lost", name, 60, which=which))
     world.run(15)
     assert world.serving() == ["a"] and world.none_longest == 0, world.log
-    assert all("own_address_lost" in [note.kind for note in one.notes] for one in world.machines.values())
+    for machine in world.machines.values():
+        assert [alarm.key for alarm in machine.pings.reachability.alarms] == ["own_address_lan0"]
     world.fail_over("a")
     world.run(15)
     assert world.serving() == ["b"] and world.none_longest < 0.02 and len(world.reigns) == 2, world.log
