@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Callable, Iterator
-from functools import partial
 from itertools import count, pairwise
 from pathlib import Path
 from typing import Any
@@ -19,7 +17,7 @@ from flask_hsmx_cluster.services.conntrackd_text import Setup, configuration, en
 from flask_hsmx_cluster.services.conntrackd_text import packet_rules as rules
 from flask_hsmx_cluster.services.packet_rules import checked_address
 
-from ..waiting import within
+from ..waiting import STARVED, within
 
 LINKS = [
     {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"},
@@ -129,26 +127,34 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         if argv[0] == "nft":
             lines.append(stdin)
             return ""
-        return run(*argv, stdin=stdin, timeout_s=timeout_s)
+        return run(*argv, stdin=stdin, timeout_s=STARVED * timeout_s)
 
     monkeypatch.setattr(packet_rules, "run", recorded)
     return lines
 
 
 @pytest.fixture
-def tracking(told: list[str]) -> Iterator[ConnectionTracking]:
+def tracking(told: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
+    """A participant whose time limits do not run out on a starved machine."""
+    for limit in ("_READY_S", "_HELD_MOST_S", "_COMMIT_WAITED_S"):
+        monkeypatch.setattr(conntrack, limit, 600.0)
     participant = ConnectionTracking()
     yield participant
     participant.configure({})
 
 
 def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 60') -> str:
-    """Make a program that is called as conntrackd is, and writes down its commands."""
+    """Make a program that is called as conntrackd is, and writes down its commands.
+
+    A commit lasts while there is a file ``slow``. A command fails while there is a file such as ``fails-c``.
+    """
     program = directory / "conntrackd"
     program.write_text(
         f"#!/bin/sh\n"
         f"if [ $# = 2 ]; then {daemon}; fi\n"
-        f'shift 2; printf "%s\\n" "$*" >>{directory}/asked\n'
+        f'shift 2; while [ "$1" = -c ] && [ -e {directory}/slow ]; do sleep 0.01; done\n'
+        f'[ -e "{directory}/fails$1" ] && exit 1\n'
+        f'printf "%s\\n" "$*" >>{directory}/asked\n'
         f'[ "$1" = -s ] && cat {directory}/statistics; exit 0\n'
     )
     program.chmod(0o755)
@@ -157,10 +163,12 @@ def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; ex
 
 
 def asked(directory: Path) -> list[str]:
-    path = directory / "asked"
-    found = path.read_text().splitlines() if path.exists() else []
-    path.unlink(missing_ok=True)
-    return found
+    """Return the commands since the last call. Their file is only read: a command may be adding to it."""
+    path, mark = directory / "asked", directory / "asked before"
+    lines = path.read_text().split("\n")[:-1] if path.exists() else []
+    before = int(mark.read_text()) if mark.exists() else 0
+    mark.write_text(str(len(lines)))
+    return lines[before:]
 
 
 def ticked(tracking: ConnectionTracking, done: Callable[[], bool], from_s: float = 0.0) -> float:
@@ -203,37 +211,32 @@ def test_it_is_led_through_both_roles(tmp_path: Path, tracking: ConnectionTracki
 
 
 def test_a_look_amid_a_commit_lets_nothing_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
-    program = Path(stand_in(tmp_path))
-    tracking.configure(setup(tmp_path / "c", program=str(program)))
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     ticked(tracking, lambda: running(tracking))
-    goes_on = tmp_path / "goes on"
-    waits = f'shift 2; while [ "$1" = -c ] && [ ! -e "{goes_on}" ]; do sleep 0.01; done;'
-    program.write_text(program.read_text().replace("shift 2;", waits))
+    (tmp_path / "slow").touch()
     told.clear()
     tracking.before_active()
     tracking.tick(1000)
     assert told == []
-    goes_on.touch()
+    (tmp_path / "slow").unlink()
     tracking.after_active()
     assert told == [holding(False)]
 
 
 def test_what_comes_behind_does_not_wait_for_a_long_commit(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+    tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Services do; the other gateway is told of all once everything is committed."""
-    program = Path(stand_in(tmp_path))
-    tracking.configure(setup(tmp_path / "c", program=str(program)))
+    monkeypatch.setattr(conntrack, "_COMMIT_WAITED_S", 0.01)
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     now_s = ticked(tracking, lambda: running(tracking))
-    goes_on = tmp_path / "goes on"
-    waits = f'shift 2; while [ "$1" = -c ] && [ ! -e "{goes_on}" ]; do sleep 0.01; done;'
-    program.write_text(program.read_text().replace("shift 2;", waits))
+    (tmp_path / "slow").touch()
     asked(tmp_path)
     tracking.before_active()
     tracking.after_active()
     tracking.tick(now_s)
     assert asked(tmp_path) == []
-    goes_on.touch()
+    (tmp_path / "slow").unlink()
     found: list[str] = []
     ticked(tracking, lambda: bool(found.extend(asked(tmp_path)) or "-B" in found), now_s)
     assert found[:4] == ["-c", "-f", "-R", "-B"]
@@ -328,20 +331,15 @@ def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
 def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(
     tmp_path: Path, tracking: ConnectionTracking, told: list[str]
 ) -> None:
-    starts = tmp_path / "starts"
     line = "[Thu Dec 24 19:21:07 2026] (pid=$$) [ERROR] no such kernel"
-    program = stand_in(tmp_path, f"echo >>{starts}; echo \"{line}\"; exit 1")
-    tracking.configure(setup(tmp_path / "c", program=program))
-
-    def started(times: int) -> bool:
-        return starts.exists() and len(starts.read_text().splitlines()) >= times
-
-    began = [0.0]
-    for times in range(1, 6):
-        began.append(ticked(tracking, partial(started, times), began[-1]))
-    waits = [later - earlier for earlier, later in pairwise(began[1:])]
-    assert all(wait >= least for wait, least in zip(waits, (1, 2, 4, 8), strict=True))
-    ticked(tracking, lambda: bool(tracking.status()["alarms"]), began[-1])
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path, f'echo "{line}"; exit 1')))
+    began = []
+    for now_s in range(25):
+        tracking.tick(now_s)
+        if tracking._process is not None:
+            began.append(now_s)
+            tracking._process.wait(10 * STARVED)  # the next tick notices it
+    assert [later - earlier - 1 for earlier, later in pairwise(began)] == [1, 2, 4, 8]
     shown = tracking.status()
     assert shown["state"] == "down" and shown["problem"] == "no such kernel"
     assert [alarm["key"] for alarm in shown["alarms"]] == ["conntrack"]
@@ -357,7 +355,7 @@ def test_a_silent_agent_ends_what_is_told_at_once_and_it_comes_back(
     tracking.stop_now()
     tracking.after_passive()
     assert tracking._process is not None
-    tracking._process.wait(10)
+    tracking._process.wait(10 * STARVED)
     for later_s in (0.5, 1.0, 2.4):
         tracking.tick(now_s + later_s)
         assert tracking._process is None, "with its address the kernel ends connections: nobody must hear of that"
@@ -366,12 +364,9 @@ def test_a_silent_agent_ends_what_is_told_at_once_and_it_comes_back(
 
 
 def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
-    program = Path(stand_in(tmp_path))
-    tracking.configure(setup(tmp_path / "c", program=str(program)))
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     ticked(tracking, lambda: running(tracking))
-    script = program.read_text()
-    program.write_text(script.replace("shift 2;", 'shift 2; [ "$1" = -c ] && exit 1;'))
-    os.utime(program)
+    (tmp_path / "fails-c").touch()
     told.clear()
     tracking.before_active()
     tracking.after_active()
