@@ -22,7 +22,8 @@ from typing import Any
 from ..errors import ClusterError
 from ..logs import Trouble
 from . import packet_rules
-from .conntrackd_text import HELD_S, TABLE, Setup, configuration, entries, holding
+from .conntrack_links import Reception, probe
+from .conntrackd_text import HELD_S, TABLE, Setup, configuration, entries, holding, received
 from .conntrackd_text import packet_rules as rules
 from .packet_rules import Address
 
@@ -32,7 +33,7 @@ log = logging.getLogger(__name__)
 _COMMAND_S, _COMMIT_S = 5.0, 30.0
 #: A commit holds packets back at most so long, and services wait for it at most so long, s.
 _HELD_MOST_S, _COMMIT_WAITED_S = 2.0, 0.5
-#: How often conntrackd is asked how many connections it has, s.
+#: How often conntrackd is asked how many connections it has and what it has received, s.
 _LOOK_EVERY_S = 5.0
 #: How long conntrackd may take to start, s.
 _READY_S = 10.0
@@ -41,6 +42,7 @@ _FIRST_WAIT_S, _LONGEST_WAIT_S, _RAN_WELL_S = 1.0, 60.0, 60.0
 #: What fails to start is an alarm when the wait has become longer than this, s.
 _ALARM_AFTER_S = 4.0
 _MAXIMUM = Path("/proc/sys/net/netfilter/nf_conntrack_max")
+_EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 #: Time, process and level, with which conntrackd begins a line.
 _HEAD = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
@@ -57,7 +59,8 @@ class ConnectionTracking:
         self._setup: Setup | None = None
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
-        self._ready = self._active = self._silenced = self._untold = False
+        self._ready = self._active = self._silenced = self._untold = self._hung = self._no_events = False
+        self._reception, self._first_port = Reception(), ""
         self._problem: ClusterError | None = None
         self._trouble = Trouble(log, "conntrackd runs again")  # the alarm tells people
         self._holding = Trouble(log, "Packets pass again", logging.WARNING)
@@ -72,6 +75,8 @@ class ConnectionTracking:
         if wanted == self._setup:
             return
         self._stop()
+        if not (wanted and self._setup and wanted.links == self._setup.links):
+            self._reception, self._first_port = Reception(), ""
         self._setup = wanted
         self._problem = None
         self._wait_s, self._next_start_s = _FIRST_WAIT_S, 0.0
@@ -132,18 +137,25 @@ class ConnectionTracking:
         elif now_s >= self._next_look_s:
             self._next_look_s = now_s + _LOOK_EVERY_S
             self._look()
+            if not self._under_way() and (port := self._reception.better_port()):
+                self._change_link(port, now_s)
 
     def status(self) -> dict[str, Any]:
-        """Return its state (``off``, ``down``, ``running``), how many connections it knows, and how long
-        the last commit took, ms.
+        """Return its state (``off``, ``down``, ``running``), how many connections it knows, what arrives
+        from the other gateway, and how long the last commit took, ms.
         """
         alarms, problem = [], self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
             text = f"conntrackd does not run ({problem.message}): guests' connections break at a fail-over."
             alarms.append({"key": "conntrack", "severity": "warning", "text": text, "remedy": problem.remedy})
+        elif state == "running" and self._no_events:
+            text = "The kernel reports no connections to conntrackd: guests' connections break at a fail-over."
+            remedy = "Set the sysctl net.netfilter.nf_conntrack_events to 1."
+            alarms.append({"key": "conntrack_events", "severity": "warning", "text": text, "remedy": remedy})
         return {
             "state": state, "active": self._active, "problem": problem.message, "remedy": problem.remedy,
             "entries": dict(self._entries), "last_commit": self._commit, "alarms": alarms,
+            "hears": self._reception.hears, "silent": self._reception.silent(),
         }  # fmt: skip
 
     def _state(self) -> str:
@@ -164,7 +176,7 @@ class ConnectionTracking:
             self._load_rules()  # from the first moment on; the kernel loads the module nf_conntrack for them
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.configuration.touch(mode=0o600)
-            setup.configuration.write_text(configuration(setup, self._own, int(_MAXIMUM.read_text())))
+            setup.configuration.write_text(configuration(setup, self._own, int(_MAXIMUM.read_text()), self._first_port))
             for left_behind in (setup.lock, setup.control):
                 left_behind.unlink(missing_ok=True)
             with setup.output.open("wb") as output:
@@ -178,15 +190,16 @@ class ConnectionTracking:
         except ClusterError as error:
             self._failed(now_s, error)
         else:
-            self._started_s, self._ready = now_s, False
+            self._started_s, self._ready, self._hung = now_s, False, False
+            self._reception.restarted()
 
     def _begin(self) -> None:
         """Do what is due after conntrackd has started."""
         if self._active:
-            self._ask("-R", "-B")
+            self._ask_or_end("-R", "-B")
         else:
             self._hold(True)
-            self._ask("-t", "-n")
+            self._ask_or_end("-t", "-n")
         self._ready = True
         self._problem = None
         self._trouble.over()
@@ -204,7 +217,7 @@ class ConnectionTracking:
         self._ready, self._entries = False, {}
         why = _HEAD.sub("", said[-1])[-200:] if said else f"it ended with {code}"
         remedy = f"It is started again automatically. Its messages are in {self._setup.output}."
-        self._failed(now_s, ClusterError(why, remedy))
+        self._failed(now_s, ClusterError("it did not answer" if self._hung else why, remedy))
         self._let_pass()
 
     def _failed(self, now_s: float, problem: ClusterError) -> None:
@@ -217,6 +230,15 @@ class ConnectionTracking:
         self._problem = problem
         self._next_start_s = now_s + self._wait_s
         self._wait_s = min(2 * self._wait_s, _LONGEST_WAIT_S)
+
+    def _change_link(self, port: str, now_s: float) -> None:
+        """Start conntrackd again on another link: by itself it leaves one only if that loses its carrier."""
+        assert self._process is not None
+        log.info("conntrackd receives no messages: it changes to %s", port)
+        self._process.kill()
+        self._process.wait()
+        self._process, self._first_port = None, port
+        self._start(now_s)
 
     def _stop(self) -> None:
         process, self._process = self._process, None
@@ -271,7 +293,8 @@ class ConnectionTracking:
         """Count the connections, and see whether the packet rules are still there and name this gateway's addresses."""
         if self._under_way():
             return  # which lets packets pass when it is done
-        self._entries = entries(self._ask("-s"))
+        self._entries = entries(self._ask_or_end("-s"))
+        self._look_at_arrivals()
         if not self._active and (own := packet_rules.own_addresses()) != self._own:  # an active one holds nothing back
             self._own = own
             self._load_rules()
@@ -282,12 +305,33 @@ class ConnectionTracking:
             self._hold(not self._active)
         self._problem = None
 
+    def _look_at_arrivals(self) -> None:
+        assert self._setup is not None
+        counters, heard = received(self._ask_or_end("-s link")), self._reception.hears
+        self._reception.looked(counters)
+        if self._reception.hears and not heard:  # one that started meanwhile does not know what it has missed
+            self._ask("-B" if self._active else "-n")
+        probe([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
+        with suppress(OSError):
+            self._no_events = _EVENTS.read_text().strip() == "0"
+
     def _load_rules(self) -> None:
         assert self._setup is not None
         packet_rules.replace_table(TABLE, rules(self._setup, self._own))
 
     def _hold(self, on: bool) -> None:
         packet_rules.run("nft", "-f", "-", stdin=holding(on))
+
+    def _ask_or_end(self, *options: str) -> str:
+        """Ask conntrackd. One that does not answer would not commit either: it is ended, and so started again."""
+        try:
+            return self._ask(*options)
+        except ClusterError as error:
+            if self._process is None or self._process.poll() is not None:
+                raise
+            self._hung = True
+            self._process.kill()
+            raise ClusterError(f"conntrackd does not answer and is started again: {error.message}") from None
 
     def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:
         assert self._setup is not None

@@ -35,12 +35,21 @@ class Link:
 
 
 @dataclass(frozen=True)
+class Received:
+    """What conntrackd has received on a link since its start (``size``: bytes), and whether it sends there."""
+
+    size: int = 0
+    packets: int = 0
+    used: bool = False
+
+
+@dataclass(frozen=True)
 class Setup:
     """What connection tracking needs to know.
 
     :param program: conntrackd, as an absolute path.
     :param directory: for its files; nobody else's.
-    :param links: the sync link first; conntrackd uses one at a time, the first whose port has carrier.
+    :param links: the sync link first; conntrackd sends on one at a time, and follows the other gateway's choice.
     :param lease_s: how long the kernel keeps addresses that nobody renews, s.
     :param shared: addresses that are the gateway itself for its guests; connections to them end here and do not move.
     """
@@ -92,13 +101,15 @@ class Setup:
         return self.directory / "output"
 
 
-def configuration(setup: Setup, own: Sequence[Address], connections: int) -> str:
+def configuration(setup: Setup, own: Sequence[Address], connections: int, first_port: str = "") -> str:
     """Return conntrackd's configuration.
 
     :param own: this gateway's own addresses, whose connections do not move.
     :param connections: how many the kernel may have (``nf_conntrack_max``).
+    :param first_port: of the link to begin with; empty: the sync link.
     """
-    channels = "\n".join(_channel(link, first=number == 0) for number, link in enumerate(setup.links))
+    links = sorted(setup.links, key=lambda link: link.port != first_port)
+    channels = "\n".join(_channel(link, first=number == 0) for number, link in enumerate(links))
     ignored = sorted({*own, *setup.shared, *(checked_address(each) for each in ("127.0.0.1", "::1"))}, key=str)
     addresses = "\n".join(f"\t\t\t{_family(each)}_address {each}" for each in ignored)
     return f"""\
@@ -190,6 +201,12 @@ def entries(statistics: str) -> dict[str, int]:
         if match:
             found[name] = int(match[1])
     return found
+
+
+def received(statistics: str) -> dict[str, Received]:
+    """Return the counters of each link by its port, from what ``conntrackd -s link`` prints."""
+    found = re.findall(r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv", statistics)
+    return {port: Received(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in found}
 
 
 def _channel(link: Link, first: bool) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -27,18 +27,18 @@ class Row:
         return SIGNS[self.kind]
 
 
-def traffic(told: dict[str, Any]) -> Iterator[tuple[Row, str]]:
+def traffic(told: dict[str, Any], alarms: Sequence[dict[str, Any]] = ()) -> Iterator[tuple[Row, str]]:
     """Yield what to say, each with what to do about it.
 
-    :param told: ``services`` of the status.
+    :param told: ``services`` of the status; ``alarms``: its alarms.
     """
     if (tracking := told.get("conntrack") or {}).get("state", "off") != "off":
-        yield _connections(tracking)
+        yield _connections(tracking, alarms)
     if (way := told.get("passive_internet") or {}).get("state", "off") != "off":
         yield _way_out(way)
 
 
-def _connections(shown: dict[str, Any]) -> tuple[Row, str]:
+def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tuple[Row, str]:
     name = _("Guests' connections")
     if shown["state"] == "absent":
         return (
@@ -57,6 +57,10 @@ def _connections(shown: dict[str, Any]) -> tuple[Row, str]:
             Row("warn", name, _("conntrackd runs, but a step failed: %(why)s", why=shown["problem"])),
             shown.get("remedy") or _("Look at the log of this gateway's agent."),
         )
+    if alarm := next((one for one in alarms if one["key"].startswith("conntrack_")), None):
+        return Row("warn", name, alarm["text"]), alarm["remedy"]
+    if not shown.get("hears", True):
+        return Row("info", name, _("conntrackd waits for messages from the other gateway.")), ""
     if shown["active"]:
         text = _("the other gateway is told of each; %(n)s now.", n=shown["entries"].get("own", 0))
     else:

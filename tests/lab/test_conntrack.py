@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -91,6 +92,40 @@ def test_a_conntrackd_that_was_killed_comes_back(lab: Lab) -> None:
     os.kill(daemon, signal.SIGKILL)
     assert within(10, lambda: shown_of(passive, "conntrack")["state"] == "down")
     assert within(10, lambda: shown_of(passive, "conntrack")["state"] == "running")
+
+
+def alarms_are(lab: Lab, *keys: str) -> bool:
+    """Return whether these are the alarms about conntrackd, on both gateways."""
+    shown = ({one["key"] for one in gateway.call("status")["alarms"]} for gateway in lab.gateways)
+    return all({key for key in each if "conntrack" in key} == set(keys) for each in shown)
+
+
+@contextmanager
+def closed(gateway: Gateway, ports: str) -> Iterator[None]:
+    """Let a gateway's own firewall drop what comes for conntrackd on some ports."""
+    chain = f"type filter hook input priority 0; iifname {{ {ports} }} udp dport 3780 drop;"
+    gateway.namespace.run("nft", f"table inet hotel {{ chain input {{ {chain} }}; }}")
+    try:
+        yield
+    finally:
+        gateway.namespace.run("nft", "delete table inet hotel")
+
+
+@pytest.mark.thorough
+def test_a_closed_port_is_an_alarm_on_both_gateways(lab: Lab) -> None:
+    with closed(connections_told(lab), "sync0, backup0"):
+        assert within(35, lambda: alarms_are(lab, "conntrack_sync"))
+    assert within(15, lambda: alarms_are(lab))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("port", ["sync0", "backup0"])
+def test_one_closed_link_is_named_and_connections_go_over_the_other(lab: Lab, port: str) -> None:
+    active = connections_told(lab)
+    with closed(lab.other(active), port):
+        assert within(50, lambda: alarms_are(lab, "conntrack_link"))
+        assert move(lab, active, "request")[0]
+    assert within(15, lambda: alarms_are(lab))
 
 
 def test_nobody_but_the_other_gateway_reaches_its_port(lab: Lab) -> None:

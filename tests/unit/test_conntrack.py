@@ -130,6 +130,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return run(*argv, stdin=stdin, timeout_s=STARVED * timeout_s)
 
     monkeypatch.setattr(packet_rules, "run", recorded)
+    monkeypatch.setattr(conntrack, "probe", lambda _links: None)
     return lines
 
 
@@ -155,7 +156,7 @@ def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; ex
         f'shift 2; while [ "$1" = -c ] && [ -e {directory}/slow ]; do sleep 0.01; done\n'
         f'[ -e "{directory}/fails$1" ] && exit 1\n'
         f'printf "%s\\n" "$*" >>{directory}/asked\n'
-        f'[ "$1" = -s ] && cat {directory}/statistics; exit 0\n'
+        f'[ "$1" = -s ] && cat {directory}/statistics$2; exit 0\n'
     )
     program.chmod(0o755)
     (directory / "statistics").write_text(STATISTICS)
@@ -372,3 +373,72 @@ def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionT
     tracking.after_active()
     assert told == [holding(False)]
     assert tracking.status()["last_commit"] is None
+
+
+# -- what arrives ---------------------------------------------------------------------------------------------------
+
+#: What ``conntrackd -s link`` prints of each link.
+LINK = """\
+UDP traffic device={} status=RUNNING role={}:
+                  64 Bytes sent {:20} Bytes recv
+                   4 Pckts sent {:20} Pckts recv
+                   0 Error send                    0 Error recv
+
+"""
+Look = Callable[[int, int], tuple[bool, list[str]]]
+
+
+@pytest.fixture
+def look(tmp_path: Path, tracking: ConnectionTracking) -> Look:
+    """Lets it look after so many messages on the sync link and probes on the backup link, counted from the start."""
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    now_s = count(ticked(tracking, lambda: running(tracking)), 5)
+
+    def after(messages: int, probes: int) -> tuple[bool, list[str]]:
+        text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)
+        (tmp_path / "statisticslink").write_text(text)
+        tracking.tick(next(now_s))
+        return tracking.status()["hears"], tracking.status()["silent"]
+
+    return after
+
+
+def test_a_late_probe_is_no_silence_but_a_missing_one_is(look: Look) -> None:
+    assert look(5, 1) == look(10, 1) == look(15, 3) == look(20, 3) == (True, [])
+    assert look(25, 3) == (True, ["backup0.7"])
+
+
+def test_a_silence_keeps_the_known_connections_and_all_are_asked_for_after_it(
+    tmp_path: Path, tracking: ConnectionTracking, look: Look
+) -> None:
+    process = tracking._process
+    for probes in (1, 2, 2):  # the other gateway went just after a probe
+        look(5, probes)
+    assert look(5, 2) == (False, ["sync0", "backup0.7"]) and tracking._process is process
+    asked(tmp_path)
+    assert look(6, 3) == (True, []) and "-n" in asked(tmp_path)
+
+
+def test_it_changes_to_the_link_on_which_probes_arrive(tmp_path: Path, look: Look) -> None:
+    for probes in (1, 2, 3):
+        look(5, probes)
+    assert "UDP Default {\n\t\tIPv6_address fd00:98::1" in (tmp_path / "c" / "conntrackd.conf").read_text()
+
+
+def test_one_that_does_not_answer_is_started_again(tmp_path: Path, tracking: ConnectionTracking, look: Look) -> None:
+    process = tracking._process
+    (tmp_path / "fails-s").touch()
+    with pytest.raises(ClusterError, match="conntrackd does not answer"):
+        look(5, 1)
+    (tmp_path / "fails-s").unlink()
+    ticked(tracking, lambda: tracking._process is not process and running(tracking), 5000)
+
+
+def test_a_kernel_that_reports_no_connections_is_an_alarm(
+    tmp_path: Path, tracking: ConnectionTracking, look: Look, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(conntrack, "_EVENTS", tmp_path / "events")
+    for value, keys in (("0\n", ["conntrack_events"]), ("2\n", [])):
+        (tmp_path / "events").write_text(value)
+        look(5, 1)
+        assert [alarm["key"] for alarm in tracking.status()["alarms"]] == keys

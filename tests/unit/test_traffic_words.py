@@ -28,6 +28,7 @@ def said(**told: Any) -> services_words.ServicesWords:
         ({"state": "absent"}, "warn", "conntrackd is not installed: they break at a fail-over."),
         ({"state": "down", "problem": "no such kernel"}, "warn", "conntrackd does not run (no such kernel)"),
         ({"state": "down"}, "info", "conntrackd is being started."),
+        ({"hears": False}, "info", "waits for messages"),
         ({"problem": "nft: refused"}, "warn", "a step failed: nft: refused"),
     ],
 )

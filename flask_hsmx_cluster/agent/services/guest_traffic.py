@@ -11,7 +11,7 @@ from ..cluster import Cluster
 #: Where Debian has its daemons, which are not in everybody's path.
 _PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
 #: The cables between the gateways, in the order in which they are used.
-_CABLES = ("sync", "backup")
+CABLES = ("sync", "backup")
 
 
 def links(cluster: Cluster) -> list[dict[str, str]]:
@@ -19,7 +19,7 @@ def links(cluster: Cluster) -> list[dict[str, str]]:
     settings = cluster.require_heads().applied.settings
     peer = settings.peer_of(cluster.node_id)
     found = []
-    for kind in _CABLES:
+    for kind in CABLES:
         link = settings.link(kind)  # type: ignore[arg-type]
         if link is not None and peer is not None and {cluster.node_id, peer.node_id} <= link.ends.keys():
             own, far = link.ends[cluster.node_id], link.ends[peer.node_id]
