@@ -14,6 +14,8 @@ from .exclude import check_pattern, excluder
 
 #: Most trees, and most patterns of one.
 TREES_MOST, PATTERNS_MOST = 16, 100
+#: Where the process of files takes the steps of a change of role, below the state directory.
+STEPS_SOCKET = "files/steps"
 #: Largest file that is copied unless the firmware says otherwise, MB, and the most that it may say.
 FILE_MB, FILE_MOST_MB = 1024, 1024 * 1024
 #: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.

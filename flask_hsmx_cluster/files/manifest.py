@@ -31,6 +31,7 @@ class _Entry:
     content: bytes
     size: int = 0
     stamp: Stamp | None = None
+    sure: bool = False  # the next write changes the stamp
 
 
 @dataclass(frozen=True)
@@ -107,6 +108,22 @@ class Manifest:
         """Return whether there is a file or directory at a path."""
         return path in self._entries
 
+    def paths(self) -> list[bytes]:
+        """Return the paths of all files and directories."""
+        return list(self._entries)
+
+    def size(self, path: bytes) -> int:
+        """Return how long a file was when it was read, bytes."""
+        return self._entries[path].size if path in self._entries else 0
+
+    def is_stale(self, path: bytes) -> bool:
+        """Return whether a known file has another length or other times than when it was read."""
+        entry = self._entries.get(path)
+        try:
+            return bool(entry and entry.stamp and entry.stamp != _stamp(os.lstat(self._full(path))))
+        except OSError:  # the kernel reports that it has gone
+            return False
+
     def summary(self) -> Summary:
         """Return what is told of the tree as it was last looked at."""
         whole = hashlib.sha256()
@@ -145,8 +162,8 @@ class Manifest:
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._most:
             self.left_out.add(path)
             return False
-        stamp = status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
-        if former is not None and former.stamp == stamp:
+        stamp = _stamp(status)
+        if former is not None and former.sure and former.stamp == stamp:
             self._entries[path] = former
             return False
         try:
@@ -157,7 +174,7 @@ class Manifest:
             self._unreadable.add(path)
             content = b"?"
         sure = time.time_ns() - status.st_ctime_ns > _UNSURE_NS
-        self._entries[path] = _Entry(content, status.st_size, stamp if sure else None)
+        self._entries[path] = _Entry(content, status.st_size, stamp, sure)
         return False
 
     def _digest(self, path: bytes) -> bytes:
@@ -169,3 +186,7 @@ class Manifest:
         finally:
             os.close(descriptor)
         return b"f" + found.digest()
+
+
+def _stamp(status: os.stat_result) -> Stamp:
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

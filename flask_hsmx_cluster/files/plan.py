@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 
 #: More deletions at once than this are not done before an operator has allowed them.
@@ -27,6 +27,7 @@ class Plan:
     :param deletions: files and directories that the other gateway does not have; ``deleted_files``: the files among
         them; ``examples``: some of these.
     :param replaced: length of the files here that would be replaced or deleted, bytes.
+    :param coming: the first of the files to be copied.
     """
 
     files: int = 0
@@ -35,31 +36,36 @@ class Plan:
     deleted_files: int = 0
     examples: tuple[str, ...] = ()
     replaced: int = 0
+    coming: tuple[str, ...] = ()
 
 
-def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0) -> Plan:
+def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0, new: Container[str] = ()) -> Plan:
     """Return what a dry run says. Names of directories end with a slash, and their length says nothing.
 
     :param length: of the file here that has a name, bytes.
+    :param new: files that came a moment ago, such as those of a rotation; they do not count as ``deleted_files``.
     """
     files = size = deletions = deleted_files = replaced = 0
     examples: list[str] = []
+    coming: list[str] = []
     for line in lines:
         found = _DONE.fullmatch(line)
         if found is None:
             continue
-        what, new, name = found.groups()
+        what, its_size, name = found.groups()
         replaced += length(name)
         if what == "del.":
             deletions += 1
-            if not name.endswith("/"):
+            if not name.endswith("/") and name not in new:
                 deleted_files += 1
                 if len(examples) < _EXAMPLES:
                     examples.append(name[:200])
         elif not name.endswith("/"):
             files += 1
-            size += int(new)
-    return Plan(files, size, deletions, deleted_files, tuple(examples), replaced)
+            size += int(its_size)
+            if len(coming) < EVERYDAY:
+                coming.append(name)
+    return Plan(files, size, deletions, deleted_files, tuple(examples), replaced, tuple(coming))
 
 
 def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:

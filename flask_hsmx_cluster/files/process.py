@@ -13,6 +13,7 @@ import secrets
 import shutil
 import subprocess
 import threading
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from typing import Any
@@ -20,20 +21,20 @@ from typing import Any
 from ..agent_line import Line, lines_to_agent
 from ..errors import ClusterError
 from ..network.clock import boot_time_s
-from .declare import Files, Tree
-from .manifest import Manifest, Summary
+from . import steps
+from .declare import STEPS_SOCKET, Files
 from .paths import tellable
 from .places import Peer, Places
-from .puller import Puller
+from .puller import PASSES_AT_ONCE, Puller
 from .rsync import Source, daemon
 from .ssh import remote_shell
-from .watch import Changes, Watch
+from .tracker import Tracker
 
 log = logging.getLogger(__name__)
-#: After a change it is waited this long for more of them, s: a saved file is several events.
-SETTLE_S = 0.01
-#: The whole of each tree is looked at again after this time, s: a change may go unnoticed.
-READ_EVERY_S = 300.0
+#: Two changes are told at least so far apart, s: the other agent takes 50 requests a second.
+TOLD_APART_S = 0.04
+#: A hand-over waits so long at most for the trees that have changed of late, s. Older differences are no last writes.
+LAST_WRITES_S, OF_LATE_S = 0.4, 2.0
 #: Files are read in the background, beside a heartbeat.
 NICENESS = 5
 #: A daemon that has not ended by then is ended by force, s.
@@ -50,12 +51,11 @@ class Process:
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
+        self._told_at: dict[str, float] = {}  # by tree
+        self._there: dict[str, str] = {}  # the passive gateway's digests
+        self._compared = threading.Condition()
         self._files: Files | None = None
-        self._manifests: dict[str, Manifest] = {}
-        self._summaries: dict[str, Summary] = {}
-        self._watch = Watch()
-        self._anew = threading.Event()
-        self._known = threading.Event()  # what is declared has been read once
+        self._trackers: dict[str, Tracker] = {}
         self._places: Places | None = None
         self._puller: Puller | None = None
         self._setup: dict[str, Any] = {}
@@ -63,7 +63,6 @@ class Process:
 
     def run(self) -> None:
         """Serve until the agent has closed its lines."""
-        threading.Thread(target=self._watch_or_end, name="watch", daemon=True).start()
         while (message := self._patient.read()) is not None:
             self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
 
@@ -99,14 +98,15 @@ class Process:
         self._places.write(declared.trees, told, declared.ssh_port, way == "ssh", rsync)
         if self._puller is None:
             self._puller = Puller(rsync, self._places, self._files_here, self._pulled)
-            threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
-        if declared != self._files:
-            with self._lock:
-                self._files = declared
-                self._manifests = {tree.name: Manifest(tree) for tree in declared.trees}
-                self._known.clear()
-            self._anew.set()
+            for _ in range(PASSES_AT_ONCE):
+                threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
+            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
+            steps.offer(self._places.home / STEPS_SOCKET, offered)
         self._setup = {"way": way, "role": role}
+        if declared != self._files:
+            self._track(declared, self._places)
+        for tracker in self._trackers.values():
+            tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
         self._keep_daemons(rsync, own if way == "rsync" and told.addresses else [], declared.rsync_port)
         return {"key": key, "secret": secret}
@@ -136,12 +136,21 @@ class Process:
                     ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
                 )
 
-    def _look(self) -> dict[str, Any]:
+    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
+        """Return how everything stands.
+
+        :param there: the digests that the other gateway has just told.
+        """
+        if there is not None:
+            with self._compared:
+                self._there = there
+                self._compared.notify_all()
+        known = all(one.known.is_set() for one in self._trackers.values())  # one that is missing would seem undeclared
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
-            "trees": {name: asdict(one) for name, one in list(self._summaries.items())},
-            "unwatched": len(self._watch.unwatched),
+            "trees": {name: asdict(one.summary) for name, one in self._trackers.items() if known},
+            "unwatched": sum(one.unwatched for one in self._trackers.values()),
             "now": boot_time_s(),
             **(self._puller.as_dict() if self._puller else {}),
         }
@@ -176,102 +185,59 @@ class Process:
 
     # -- what is here -----------------------------------------------------------------------------------------
 
+    def _track(self, files: Files, places: Places) -> None:
+        trackers = {tree.name: Tracker(tree, places, self._say) for tree in files.trees}
+        for former in self._trackers.values():
+            former.end()
+        self._files, self._trackers = files, trackers
+        for tracker in trackers.values():
+            threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
+
     def _files_here(self, tree: str) -> int:
         """Return how many files a tree has here; until it has been read it is waited."""
-        self._known.wait()
-        found = self._summaries.get(tree)
-        return found.files if found else 0
+        tracker = self._trackers[tree]
+        tracker.known.wait()
+        return tracker.summary.files
 
     def _pulled(self, tree: str) -> None:
-        with self._lock:  # what came is noted before it is said that it has come
-            self._note(self._watch.take())
+        if tracker := self._trackers.get(tree):  # what came is noted before it is said that it has come
+            tracker.catch_up(boot_time_s())
         self._tell(event="pulled", tree=tree)
 
-    def _watch_or_end(self) -> None:
-        """Watch; without it nothing of what is told would be true, so the agent is to start another process."""
-        try:
-            self._keep_watch()
-        except BaseException:
-            log.exception("The files cannot be watched any more")
-            os._exit(1)
+    def _deliver(self) -> None:
+        """Tell of the last writes at once, and wait a moment until the other gateway has them."""
+        began, trackers = boot_time_s(), self._trackers
+        for tracker in trackers.values():
+            tracker.catch_up(began)
+        late = [name for name in trackers if began - self._told_at.get(name, float("-inf")) < OF_LATE_S]
 
-    def _keep_watch(self) -> None:
-        read_at = float("-inf")
-        while True:
-            if self._anew.is_set() or boot_time_s() - read_at > READ_EVERY_S:
-                self._anew.clear()
-                read_at = boot_time_s()
-                with self._lock:
-                    self._read_all()
-            if self._watch.wait(1.0):
-                self._anew.wait(SETTLE_S)
-                with self._lock:
-                    self._note(self._watch.take())
+        def delivered() -> bool:
+            return all(self._there.get(name) == trackers[name].summary.digest for name in late)
 
-    def _read_all(self) -> None:
-        files, before = self._files, dict(self._summaries)
-        for tree in files.trees if files else ():
-            self._read(tree.name)
-        if files:
-            self._known.set()
-        changed = [name for name, one in self._summaries.items() if one != before.get(name)]
-        self._say(dict.fromkeys(changed))
+        with self._compared:
+            if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
+                log.info("The hand-over goes on before the last writes to the files %s are confirmed", ", ".join(late))
 
-    def _read(self, name: str) -> None:
-        """Look at a whole tree, and watch each directory of it, before what is in it is read."""
-        tree = next(one for one in self._files.trees if one.name == name) if self._files else None
-        if tree is None:
-            return
-        manifest, root = self._manifests[name], os.fsencode(tree.path)
-        known: set[bytes] = set()
-        while True:  # until no directory has come meanwhile
-            known |= manifest.directories | {b""}
-            for directory in known:
-                self._watch.add(name, root, directory, manifest.is_excluded)
-            manifest.read()
-            if manifest.directories <= known:
-                break
-        self._leave_out(tree)
-        found = manifest.summary()
-        self._summaries[name] = found if os.path.isdir(root) else Summary()
-
-    def _leave_out(self, tree: Tree) -> None:
-        """Have rsync keep to what is copied, before the other gateway is told to pull."""
-        if self._places is not None:
-            self._places.leave_out(tree, self._manifests[tree.name].left_out)
-
-    def _note(self, changes: dict[str, Changes]) -> None:
-        """Take note of what the kernel said, and say it on."""
-        told: dict[str, set[bytes] | None] = {}
-        for tree in self._files.trees if self._files else ():
-            name, manifest = tree.name, self._manifests[tree.name]
-            one = changes.get(name)
-            if one is None:
-                continue
-            if one.whole:
-                before = self._summaries.get(name), manifest.directories
-                self._read(name)
-                if (self._summaries.get(name), manifest.directories) != before:
-                    told[name] = None
-                continue
-            found = manifest.update(one.touched | manifest.complete(one.created - one.touched))
-            self._leave_out(tree)
-            if found:
-                self._summaries[name] = manifest.summary()
-                told[name] = found if all(map(manifest.has, found)) else None  # what went is found by a whole pass
-        self._say(told)
-
-    def _say(self, changed: Mapping[str, set[bytes] | None]) -> None:
-        if not changed:
-            return
-        self._revision += 1
-        if self._setup.get("role") == "active":
-            trees = {name: tellable(paths) for name, paths in changed.items()}
-            self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+    def _say(self, tree: str, paths: set[bytes] | None) -> None:
+        with self._lock:
+            self._revision += 1
+            if self._setup["role"] == "active":
+                time.sleep(max(0.0, max(self._told_at.values(), default=0.0) + TOLD_APART_S - boot_time_s()))
+                self._told_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
+                self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
 
     def _tell(self, **message: Any) -> None:
         with contextlib.suppress(OSError):  # the agent has gone: whoever reads notices
             self._prompt.write(message)
+
+
+def _track_or_end(tracker: Tracker) -> None:
+    """Follow a tree; without that nothing of what is told would be true, so the agent is to start another process."""
+    try:
+        tracker.run()
+    except BaseException:
+        log.exception("The files cannot be watched any more")
+        os._exit(1)
 
 
 def main() -> None:

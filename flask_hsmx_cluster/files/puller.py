@@ -1,17 +1,18 @@
-"""Pulls: one pass after the other, each over the first way to the other gateway that works, by a thread of its own."""
+"""Pulls: of a tree one pass after the other, each over the first way to the other gateway that works."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
 import os
+import re
 import shutil
 import signal
 import stat
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,10 @@ _OWN_FAULT = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
 #: More changed paths than this are not remembered while they wait: the whole tree is looked at.
 PATHS_MOST = 2000
+#: So many trees are pulled at the same time: a long pass holds up no other tree. The other gateway lets 8 in.
+PASSES_AT_ONCE = 4
+#: What rsync says of a file that was cut while it was read, and its summary. That write is told, too.
+_CUT = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
 
 
 class NoWay(ClusterError):
@@ -107,16 +112,17 @@ class Puller:
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        self._wanted: dict[str, set[str] | None] = {}
+        self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by tree and whether whole, the oldest first
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees of which all was not taken over yet since this gateway is passive
         self._came: set[str] = set()  # those of them of which all has come, and deletions wait for an operator
         self._allowed: dict[str, int] = {}
         self._deleted: dict[str, list[tuple[float, int]]] = {}  # when how many were, of late
+        self._new: dict[str, dict[str, float]] = {}  # the last files that came under a new name, and when
         self._passive = False
-        self._process: subprocess.Popen[bytes] | None = None
+        self._processes: set[subprocess.Popen[bytes]] = set()
+        self._under_way: dict[str, Progress] = {}
         self.results: dict[str, Result] = {}
-        self.progress: Progress | None = None
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
         """Take over what is declared, and the role. Whatever is under way ends when this gateway is not passive."""
@@ -124,13 +130,21 @@ class Puller:
             if passive and not self._passive:
                 self._fresh, self._came = {tree.name for tree in trees}, set()
                 self._deleted.clear()
+                self._new.clear()
                 for result in self.results.values():
-                    result.asks = 0
+                    result.asks, result.error, result.remedy = 0, "", ""  # they were of another time
             self._trees, self._passive = {tree.name: tree for tree in trees}, passive
             if not passive:
-                self._wanted.clear()
-                self._allowed.clear()
-                self._end_process()
+                self.stop()
+
+    def stop(self) -> None:
+        """End whatever is under way, and pull no more until this gateway is said to be passive."""
+        with self._lock:
+            self._passive = False
+            self._wanted.clear()
+            self._allowed.clear()
+            for process in self._processes:
+                _end(process)
 
     def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
         """Pull soon.
@@ -143,7 +157,9 @@ class Puller:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
-                self._wanted[name] = together(self._wanted.get(name, set()), trees[name])
+                # Named files keep a pass of their own: a whole one misses changes that leave length and second alone.
+                paths = together(self._wanted.get((name, False), set()), trees[name])
+                self._wanted[name, paths is None] = paths
                 if repair:
                     self._repair.add(name)
             self._lock.notify_all()
@@ -156,26 +172,18 @@ class Puller:
     @property
     def busy(self) -> bool:
         """Whether a pass is under way or due."""
-        return self.progress is not None or bool(self._wanted)
+        return bool(self._under_way or self._wanted)
 
     def run(self) -> None:
-        """Do one pass after the other, for ever."""
+        """Do one pass after the other, for ever. Several threads may."""
         while True:
-            with self._lock:
-                while not self._wanted:
-                    self._lock.wait()
-                name, paths = next(iter(self._wanted.items()))
-                del self._wanted[name]
-                if name in self._fresh:
-                    paths = None
-                repair = name in self._repair
-                self._repair.discard(name)
-                tree, self.progress = self._trees[name], Progress(name)
+            tree, paths, repair = self._next()
+            name = tree.name
             began, result = boot_time_s(), Result(whole=paths is None)
             try:
                 self._pass(tree, paths, repair, result)
             except Stopped:
-                result.error = "ended: this gateway is not passive any more"
+                result.whole = False  # no fault, but not all was looked at
             except ClusterError as error:
                 result.error, result.remedy = error.message, error.remedy
             except Exception as error:  # the next one may succeed
@@ -183,11 +191,28 @@ class Puller:
                 result.error = f"{getattr(error, 'strerror', None) or error}"[:300]
             result.remember(self.results.get(name))
             result.at, result.seconds = boot_time_s(), boot_time_s() - began
-            self.results[name], self.progress = result, None
+            with self._lock:
+                self.results[name] = result
+                del self._under_way[name]
+                self._lock.notify_all()
             self._ended(name)
 
+    def _next(self) -> tuple[Tree, set[str] | None, bool]:
+        """Wait for a pass that can begin; return its tree, its paths, and whether contents are compared."""
+        with self._lock:
+            while not (due := [key for key in self._wanted if key[0] not in self._under_way]):
+                self._lock.wait()
+            name, paths = due[0][0], self._wanted.pop(due[0])
+            if name in self._fresh:
+                paths = None
+            if repair := paths is None and name in self._repair:
+                self._repair.discard(name)
+            self._under_way[name] = Progress(name)
+            return self._trees[name], paths, repair
+
     def as_dict(self) -> dict[str, Any]:
-        progress = self.progress
+        with self._lock:
+            progress = next(iter(self._under_way.values()), None)  # the one that has lasted longest
         return {
             "results": {name: asdict(one) for name, one in list(self.results.items())},
             "progress": asdict(progress) if progress else None,
@@ -229,10 +254,12 @@ class Puller:
                                "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
 
     def _whole(self, tree: Tree, source: Source, repair: bool, result: Result) -> None:
+        here, former = self._here(tree.name), self.results.get(tree.name)  # first: reading a tree writes its rules
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
-        plan = plans.planned(self._lines(dry), lambda name: _length(os.path.join(tree.path, name)))
-        here, former = self._here(tree.name), self.results.get(tree.name)
+        since = boot_time_s() - plans.DELETIONS_WITHIN_S
+        new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
+        plan = plans.planned(self._lines(dry), lambda name: _length(os.path.join(tree.path, name)), new)
         if not plans.has_room(plan.size, _free(tree.path)):
             raise ClusterError(f"There is no room for {plan.size:,} bytes of {tree.name}.", "Make room on the disk.")
         with self._lock:
@@ -240,11 +267,13 @@ class Puller:
                 plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
                 bool(former and former.asks),
             )  # fmt: skip
-            if self.progress:
-                self.progress.of_files, self.progress.of_size = plan.files, plan.size
+            progress = self._under_way[tree.name]
+            progress.of_files, progress.of_size = plan.files, plan.size
         if asks:
             result.asks, result.of, result.examples = plan.deleted_files, here, plan.examples
         fresh = tree.name in self._fresh
+        if not fresh:
+            self._note_new(tree, plan.coming)
         keeps = fresh and not (asks and tree.name in self._came)  # what comes now replaces nothing of our own
         aside = self._places.new_aside(tree.name) if keeps else None
         if aside is not None and not _same_disk(tree.path, aside.parent) and not plans.has_room(
@@ -269,7 +298,8 @@ class Puller:
             elif not asks:
                 self._fresh.discard(tree.name)
                 if self._allowed.pop(tree.name, None) is None:
-                    self._deleted.setdefault(tree.name, []).append((boot_time_s(), result.deleted))
+                    counted = min(result.deleted, plan.deleted_files)
+                    self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
                 else:  # that was somebody's will
                     self._deleted.pop(tree.name, None)
 
@@ -278,9 +308,16 @@ class Puller:
         self._deleted[name] = [one for one in self._deleted.get(name, []) if one[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
+    def _note_new(self, tree: Tree, coming: Iterable[str]) -> None:
+        """Remember a few new names. A rotation makes files that go again at once: nobody is asked about these."""
+        new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(tree.path, path))}
+        by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda one: one[1])
+        self._new[tree.name] = dict(by_age[-plans.EVERYDAY :])
+
     def _some(self, tree: Tree, source: Source, paths: set[str], result: Result) -> None:
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         argv = pull(self._rsync, source, tree, *files, paths=True)
+        self._note_new(tree, paths)
         self._carry_out(argv, tree, result, b"".join(os.fsencode(path) + b"\0" for path in sorted(paths)))
 
     def _carry_out(self, argv: list[str], tree: Tree, result: Result, given: bytes = b"") -> None:
@@ -300,8 +337,8 @@ class Puller:
     def _arrived(self, tree: Tree, files: int, size: int, result: Result) -> None:
         """Take note of how far a pass is; more may come than was told beforehand."""
         result.files, result.size = files, size
-        if self.progress:
-            self.progress.files, self.progress.size = files, size
+        progress = self._under_way[tree.name]
+        progress.files, progress.size = files, size
         if not plans.has_room(0, _free(tree.path)):
             raise ClusterError(f"The copy of {tree.name} was ended: the disk is nearly full.", "Make room on the disk.")
 
@@ -319,10 +356,11 @@ class Puller:
             with self._lock:
                 if not self._passive:
                     raise Stopped("ended")
-                process = self._process = subprocess.Popen(
+                process = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "KILL", "--", *argv], stdin=told, stdout=subprocess.PIPE, stderr=errors,
                     env=_environment(), start_new_session=True,
                 )  # fmt: skip
+                self._processes.add(process)
             assert process.stdout is not None
             try:
                 with process.stdout as output:
@@ -330,24 +368,26 @@ class Puller:
                 code = process.wait()
             finally:
                 with self._lock:
-                    self._end_process()
-                    self._process = None
+                    _end(process)
+                    self._processes.discard(process)
                 process.wait()
             errors.seek(0)
-            said = _words(errors.read(4000))
+            complaints = errors.read(4000)
+        said = _words(complaints)
         if not self._passive:
             raise Stopped("ended")
         if code in (_PARTLY, _GONE) and result is not None:
-            result.partly = said if code == _PARTLY else ""
+            result.partly = said if code == _PARTLY and not all(map(_CUT.search, complaints.splitlines())) else ""
         elif code in _OWN_FAULT:
             raise ClusterError(f"The copy failed: {said}", "See the agent's log and the disk.")
         elif code not in (_WELL, _PARTLY, _GONE, _NOT_DELETED):
             raise NoWay(said or f"rsync ended with {code}")
 
-    def _end_process(self) -> None:
-        if self._process is not None and self._process.poll() is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._process.pid, signal.SIGKILL)
+
+def _end(process: subprocess.Popen[bytes]) -> None:
+    if process.poll() is None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def _environment() -> dict[str, str]:

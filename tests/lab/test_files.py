@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import shutil
 import signal
@@ -93,6 +94,18 @@ def test_a_change_and_a_new_directory_arrive_by_themselves_and_the_jobs_say_so(l
     jobs = {job["name"]: job for job in lab.b.call("status")["jobs"]}
     assert {"files: changes", "files: full pass"} <= set(jobs)
     assert all(jobs[name]["last_run_s"] is not None for name in ("files: changes", "files: full pass"))
+
+
+def test_a_file_that_stays_open_follows_each_write(lab: Lab) -> None:
+    copy = tree(lab.b) / "leases"
+    with (tree(lab.a) / "leases").open("w+b", buffering=0) as file:
+        file.write(b"first")
+        wait_until(lambda: copy.exists() and copy.read_bytes() == b"first", lambda: why(lab))
+        with mmap.mmap(file.fileno(), 0) as mapped:
+            for text in (b"again", b"third"):  # neither length nor times tell of the last one
+                mapped[:] = text
+                wait_until(lambda: copy.read_bytes() == mapped[:], lambda: why(lab))
+            wait_alike(lab)
 
 
 def test_what_never_leaves_a_gateway_and_what_is_dangerous(lab: Lab) -> None:

@@ -203,7 +203,7 @@ def test_when_a_person_is_asked_before_files_are_deleted() -> None:
 def test_a_dry_run_and_progress_are_read() -> None:
     lines = ["recv 100 a", "recv 4096 sub/", "recv 7 sub/b\\#012c", "del. 0 own", 'skipping "x"', "del. 0 d/"]
     found = plan.planned(lines)
-    assert found == plan.Plan(2, 107, 2, 1, ("own",))
+    assert found == plan.Plan(2, 107, 2, 1, ("own",), coming=("a", "sub/b\\#012c"))
     assert plan.progress("        1001 100%  977.54kB/s    0:00:00 (xfr#2, to-chk=0/3)") == (2, 1001)
     assert plan.progress("recv 100 a") is None
     lengths = {"a": 5, "own": 7}

@@ -12,9 +12,13 @@ from typing import Any, cast
 import pytest
 
 from flask_hsmx_cluster.agent_line import Line
-from flask_hsmx_cluster.files.declare import Files, Tree
+from flask_hsmx_cluster.files import process as processes
+from flask_hsmx_cluster.files.declare import STEPS_SOCKET, Files, Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.process import Process
+from flask_hsmx_cluster.services import files as participant
+
+from ..waiting import within
 
 
 class Nobody:
@@ -38,8 +42,34 @@ def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Pa
         {"key": "", "host_key": "", "secret": "", "addresses": []},
     )  # fmt: skip
     threading.Thread(target=lambda: here.set_result(process._files_here("portal")), daemon=True).start()
-    process._read_all()
     assert here.result(timeout=30) == 3
+    process._trackers["portal"].end()
+
+
+@pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
+def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module, limit in ((processes, "LAST_WRITES_S"), (processes, "OF_LATE_S"), (participant, "WAITED_S")):
+        monkeypatch.setattr(module, limit, 600.0)
+    state, root, nobody = tmp_path_factory.mktemp("state"), tmp_path_factory.mktemp("leases"), cast(Line, Nobody())
+    process, files = Process(nobody, nobody), participant.DeclaredFiles()
+    process._configure(
+        Files((Tree("leases", str(root)),)).to_json(), str(state), "active", "ssh", [],
+        {"key": "", "host_key": "", "secret": "", "addresses": []},
+    )  # fmt: skip
+    files.configure({"socket": str(state / STEPS_SOCKET)})
+    tracker, hand_over = process._trackers["leases"], threading.Thread(target=files.before_passive, daemon=True)
+    assert tracker.known.wait(60)
+    process._look({"leases": tracker.summary.digest})
+    (root / "leases").write_text("last")
+    hand_over.start()
+    assert within(5, lambda: tracker.summary.size == 4)
+    hand_over.join(0.1)
+    assert hand_over.is_alive()
+    process._look({"leases": tracker.summary.digest})
+    assert within(5, lambda: not hand_over.is_alive())
+    tracker.end()
 
 
 def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:

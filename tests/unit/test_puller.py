@@ -219,3 +219,36 @@ def test_a_hosts_own_variables_for_rsync_change_nothing(gateway: Gateway, monkey
     (gateway.there / "new").write_text("theirs")
     gateway.pull()
     assert (gateway.here / "new").read_text() == "theirs"
+
+
+@pytest.mark.parametrize("told", [True, False], ids=["single", "whole"])
+def test_nobody_is_asked_about_the_passing_files_of_a_rotation(gateway: Gateway, told: bool) -> None:
+    (gateway.there / "leases").write_text("x")
+    gateway.pull()
+    passing = ("leases.1", "leases.output", "leases.pid")
+    for name in passing:
+        (gateway.there / name).write_text("x")
+    gateway.pull(*passing if told else ())
+    for name in passing:
+        (gateway.there / name).unlink()
+    result = gateway.pull()
+    assert (result.asks, result.deleted) == (0, 3)
+
+
+def test_a_whole_pass_swallows_no_named_file_and_holds_up_no_other_tree(tmp_path: Path) -> None:
+    one, other = Tree("one", "/srv/one"), Tree("other", "/srv/other")
+    puller = Puller(RSYNC, Places(str(tmp_path)), lambda _name: 0)
+    puller.configure([one, other], passive=True)
+    puller._fresh.clear()
+    puller.want([], {"one": None})
+    puller.want([], {"one": ["a"]})
+    puller.want([], {"other": ["b"]})
+    assert [puller._next(), puller._next()] == [(one, None, False), (other, {"b"}, False)]
+    del puller._under_way["one"]
+    assert puller._next() == (one, {"a"}, False)
+
+
+def test_a_pass_that_a_take_over_ends_is_no_fault(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    (gateway.there / "leases").write_text("x")
+    monkeypatch.setattr(gateway.puller, "_prepare", lambda _tree: gateway.puller.stop())
+    assert not gateway.pull().error and not (gateway.here / "leases").exists()

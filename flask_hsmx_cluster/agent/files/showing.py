@@ -9,6 +9,8 @@ from typing import Any
 
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
+#: A tree differs as a matter of course for so long after a change, s. While that goes on it is pulled seldom, s.
+IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
 
 
 @dataclass
@@ -28,6 +30,7 @@ class Seen:
     _unlike: dict[str, float] = field(default_factory=dict)
     _alike_at: dict[str, str] = field(default_factory=dict)
     _pulled_at: dict[str, float] = field(default_factory=dict)
+    _told_at: dict[str, float] = field(default_factory=dict)
 
     def compared(self, equal: dict[str, bool], now: float, wall: str) -> None:
         """Take note of a comparison.
@@ -47,6 +50,10 @@ class Seen:
         for name in names:
             self._equal[name] = False
 
+    def told(self, names: Iterable[str], now: float) -> None:
+        """Take note that the other gateway has told of changes, which are being pulled."""
+        self._told_at.update(dict.fromkeys(names, now))
+
     def is_alike(self, name: str) -> bool:
         """Return whether both had the same when that was last looked at."""
         return self._equal.get(name, False)
@@ -61,7 +68,9 @@ class Seen:
 
     def may_pull(self, name: str, now: float) -> bool:
         """Return whether it is time to pull a tree that differs once more, and take note that it is pulled."""
-        if now - self._pulled_at.get(name, float("-inf")) < AGAIN_S:
+        pulled_at = self._pulled_at.get(name, float("-inf"))
+        in_flux = now - self._told_at.get(name, float("-inf")) < IN_FLUX_S
+        if now - pulled_at < AGAIN_S or (in_flux and now - max(pulled_at, self.unlike_since(name)) < IN_FLUX_AGAIN_S):
             return False
         self._pulled_at[name] = now
         return True

@@ -224,7 +224,10 @@ class FilesSide:
         self._seen.changed(trees)
         if self._cluster.role() == "passive" and self._peer_facts:
             missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
-            self._pull(dict.fromkeys(self._names()) if missed else trees)
+            self._seen.told(trees.keys() & self._names(), boot_time_s())
+            self._pull(trees)
+            if missed:
+                self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
         return {}
 
     def _pull(self, trees: told.Paths, repair: bool = False) -> None:
@@ -298,7 +301,7 @@ class FilesSide:
 
     def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         theirs, questions = told.trees(arguments.get("trees")), told.questions(arguments.get("questions"))
-        found = self._look()
+        found = self._look(theirs)
         here = {name: one["digest"] for name, one in found["trees"].items()}
         if self._cluster.role() == "active":
             self._seen.there, self._seen.questions = theirs, questions
@@ -306,8 +309,8 @@ class FilesSide:
             self._seen.compared(equal, boot_time_s(), datetime.now(UTC).isoformat(timespec="seconds"))
         return {"role": self._cluster.role(), "trees": here}
 
-    def _look(self) -> dict[str, Any]:
-        found = self._link.ask("look", 5.0)
+    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
+        found = self._link.ask("look", 5.0, there=there)
         self._seen.shown = found
         self._record(found)
         return found

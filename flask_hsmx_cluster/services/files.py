@@ -1,0 +1,57 @@
+"""Declared files at a change of role: a service finds them as the other gateway's service has left them.
+
+The process of files does the work (:mod:`..files.steps`). This participant gives it its place in the order.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+#: A step is waited for so long, s: less than the conductor allows.
+WAITED_S = 0.45
+
+
+class DeclaredFiles:
+    """The participant. Its set-up names the ``socket`` of the process of files; empty: no files are declared."""
+
+    name = "files"
+
+    def __init__(self) -> None:
+        self._socket = ""
+
+    def configure(self, setup: Mapping[str, Any]) -> None:
+        self._socket = setup.get("socket", "")
+
+    def before_active(self) -> None:
+        """End all copying: a file that is replaced after a service has opened it would get none of its writes."""
+        self._step(b"before_active")
+
+    def before_passive(self) -> None:
+        """The services have ended: let their last writes reach the other gateway."""
+        self._step(b"before_passive")
+
+    def after_active(self) -> None:
+        pass
+
+    def after_passive(self) -> None:
+        pass
+
+    def stop_now(self) -> None:
+        pass
+
+    def tick(self, now_s: float) -> None:
+        pass
+
+    def status(self) -> dict[str, Any]:
+        return {}
+
+    def _step(self, step: bytes) -> None:
+        if self._socket:  # a process of files that is dead or hangs has an alarm of its own
+            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
+                line.settimeout(WAITED_S)
+                line.connect(self._socket)
+                line.send(step)
+                line.recv(1)
