@@ -53,6 +53,7 @@ from .renewal.verbs import RenewalVerbs
 from .revisions import model as revisions
 from .revisions.exchange import RevisionExchange
 from .revisions.model import Heads
+from .services.conntrack import ConntrackSide
 from .services.pppoe import PPPoESide
 from .services.side import ServicesSide
 
@@ -114,6 +115,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._desk = DataDesk(self._cluster, self._exchange, link, self._data.seen) if link and self._data else None
         self._services = ServicesSide(self._cluster, *services, hot.listen_to_children) if services else None
         self._pppoe = PPPoESide(self._cluster, self._exchange, self._services) if self._services else None
+        self._conntrack = ConntrackSide(self._cluster, self._exchange, self._services.shown) if self._services else None
         self._notifier = Notifier(self._cluster, self._exchange, self.situation)
         self._firewall = Firewall(self._cluster, self._exchange, lambda: bool(self._data and self._data.shared))
         self._files = FilesSide(self._cluster, self._exchange, files, soon) if files and config.files else None
@@ -209,6 +211,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
             **(self._data.first_job() if self._data else {}),
             **(self._services.periodic_jobs() if self._services else {}),
             **(self._pppoe.periodic_jobs() if self._pppoe else {}),
+            **(self._conntrack.periodic_jobs() if self._conntrack else {}),
             **self._notifier.periodic_jobs(),
             **(self._files.periodic_jobs() if self._files else {}),
             **self._renewal.periodic_jobs(),
@@ -374,6 +377,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
               for one, since in self._managers.alarms()),
             *(self._data.alarms() if self._data else ()),
             *(self._services.alarms() if self._services else ()),
+            *(self._conntrack.alarms() if self._conntrack else ()),
             *(self._files.alarms() if self._files else ()),
             *(self._arbiter.alarms() if self._arbiter and heads is not None else ()),
         ]  # fmt: skip

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from .checks import Checks
 from .conntrack import ConnectionTracking
+from .files import DeclaredFiles
 from .firmware import FirmwareServices
 from .hooks import Hooks
 from .participant import Participant
@@ -21,6 +22,7 @@ def participants(situation: Situation) -> list[Participant]:
     """Return all of them, in the order in which they become active; a hand-over is the other way round."""
     runner = Runner()
     return [
-        PPPoE(situation), ConnectionTracking(), PassiveInternet(), FirmwareServices(), Hooks(situation, runner),
+        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(),
+        FirmwareServices(), Hooks(situation, runner),
         Checks(runner),
     ]  # fmt: skip

@@ -36,7 +36,8 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
     told = status.get("services")
     if told is None or status["cluster"] is None:
         return None
-    stated, of_traffic = (*_services(told), *_hooks(told), *_checks(told)), tuple(traffic(told))
+    stated = (*_services(told), *_hooks(told), *_checks(told))
+    of_traffic = tuple(traffic(told, status.get("alarms", ())))
     rows = (*stated, *(row for row, _remedy in of_traffic))
     if not rows and not told["problem"]:
         return None  # what else follows the role has a page of its own

@@ -20,6 +20,7 @@ from flask_hsmx_cluster.agent.notify.side import TAKEN_MOST
 from flask_hsmx_cluster.agent.peer.sealed import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.agent.preflight import data as preflight_data
 from flask_hsmx_cluster.agent.revisions.model import MAX_LINEAGE, Revision
+from flask_hsmx_cluster.agent.services.conntrack import ConntrackSide
 from flask_hsmx_cluster.agent.services.pppoe import PPPoESide
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.declare import Files, Tree
@@ -101,6 +102,7 @@ class FuzzPair:
             side._own = {"key": KEY, "secret": "5" * 64}
             service._files = side
             shown: Any = SimpleNamespace(shown=lambda key: {}, command=lambda *one, **wish: None)
+            ConntrackSide(service._cluster, service._exchange, shown.shown)
             PPPoESide(service._cluster, service._exchange, shown)
             service._notifier._send = _not_sent  # type: ignore[assignment]
 
@@ -278,6 +280,7 @@ def _jobs(service: Any) -> list[Any]:
         lambda: ask("files_facts", facts={"key": KEY, "host_key": KEY, "secret": "5" * 64}),
         lambda: ask("files_state", trees={"portal": "1" * 64}),
         lambda: ask("files_changed", incarnation="x", revision=3, trees={"portal": ["a/b", "c"]}),
+        lambda: ask("conntrack_report", runs=True, hears=False, blocked=["sync"]),
         lambda: ask("pppoe", name="isp", connect=True),
         lambda: ask("pppoe_sessions", sessions=[
             {"name": "isp", "session": 7, "concentrator_mac": "02:00:00:00:00:09", "mac": "02:00:00:00:00:08"}]),

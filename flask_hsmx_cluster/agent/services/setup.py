@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from ...files.declare import STEPS_SOCKET
 from ...services.declare import Statement
 from ...settings import pppoe
 from ..cluster import Cluster
@@ -28,6 +29,13 @@ class Part:
     setup: Mapping[str, Any]
     before_active: bool = False
     before_passive: bool = False
+
+
+def _files(cluster: Cluster) -> Part | None:
+    config = cluster.config
+    if not (config.files and config.services):
+        return None
+    return Part({"socket": str(Path(config.state_dir, STEPS_SOCKET))}, before_passive=True)
 
 
 def _pppoe(cluster: Cluster) -> Part | None:
@@ -82,6 +90,7 @@ PARTS: Mapping[str, Callable[[Cluster], Part | None]] = {
     # Addresses do not wait for a commit; a hand-over waits until the other gateway is told of no more ends.
     "conntrack": lambda cluster: Part(setup, before_passive=True) if (setup := conntrack_setup(cluster)) else None,
     "passive_internet": lambda cluster: Part(setup) if (setup := passive_internet_setup(cluster)) else None,
+    "files": _files,
     "pppoe": _pppoe,
     "services": _services,
     "hooks": _hooks,
