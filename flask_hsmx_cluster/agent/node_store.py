@@ -111,6 +111,7 @@ class NodeStore(TermStore):
 
     def __init__(self, path: Path, node_name: str = "") -> None:
         self.node_name = node_name
+        self._stored_peer: PeerFacts | None = None
         self._remembered: dict[str, Any] = {}
         self.recorded = 0  # events since the start: whoever waits for new ones need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
@@ -382,8 +383,12 @@ class NodeStore(TermStore):
         written with a later one.
         """
         with self._lock:
+            if self._remembered.get("peer") == peer == self._stored_peer:
+                return
             try:
+                self._stored_peer = None
                 self.set_peer(peer)
+                self._remembered["peer"] = self._stored_peer = peer
             except StoreError as error:
                 self._trouble.failed(f"What {peer.name} tells about itself is not stored yet: {error.message}")
                 self._remembered["peer"] = peer

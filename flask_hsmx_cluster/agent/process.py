@@ -44,7 +44,7 @@ from .service import AgentService
 from .store_file import StoreDamaged, StoreError
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-HEALTH_EVERY_S = 1.0
+HEALTH_EVERY_S = {CauseKind.DATABASE: 1.0, CauseKind.DISK: 5.0}
 #: An agent that restarts ends this long after it has said so, s: whoever asked gets the answer first.
 LEAVE_AFTER_S = 0.1
 #: systemd hears this often that an agent without a heartbeat lives, s.
@@ -154,7 +154,7 @@ def run(config: AgentConfig) -> None:
     jobs.start_heartbeat(loop.run, ended.set)
     service.start()
     for name, kind, check in health_checks(config, service.directories):
-        jobs.every(name, HEALTH_EVERY_S, partial(report, loop, kind, check), apart=True)
+        jobs.every(name, HEALTH_EVERY_S[kind], partial(report, loop, kind, check), apart=True)
 
     def start_jobs(found: Periodic) -> None:
         for name, (period_s, work) in found.items():

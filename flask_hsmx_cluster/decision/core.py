@@ -7,6 +7,7 @@ decide between two gateways stand in :mod:`.judge`.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from . import judge
@@ -59,6 +60,7 @@ from .model import (
     Motive,
     Phase,
     Plan,
+    PortFacts,
     PortReport,
     Role,
     Start,
@@ -294,8 +296,13 @@ class Core:
         """Return whether the lease of the addresses is over by that moment, boot time in s."""
         return self.renewed_at is not None and at - self.renewed_at > self.leased_s
 
-    def beat(self, kind: Kind, motive: Motive = Motive.REQUEST) -> Beat:
-        """Return the content of the next message; MACs and Ethernet are the transport's to fill in."""
+    def beat(
+        self, kind: Kind, motive: Motive = Motive.REQUEST, facts: Mapping[str, PortFacts] = {}, forwards: bool = False
+    ) -> Beat:
+        """Return the content of the next message.
+
+        :param facts: what the agent knows of the ports, by name; ``forwards``: what it knows of the kernel.
+        """
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
         left_s = self.restart.told_left_s(kind, self.renewed_at if holds else None)
         return Beat(
@@ -308,6 +315,7 @@ class Core:
             served=self.role is Role.ACTIVE and self.served(),
             synchronous=self.data.confirms(),
             spread=kind is Kind.BEAT and bool(self._beat_paths()),
+            forwards=forwards,
             lease_left_ms=int(left_s * 1000),
             position=int(not self.behind),
             revision=self.plan.revision,
@@ -315,7 +323,9 @@ class Core:
             causes=frozenset(self.health.causes),
             ports=tuple(
                 PortReport(
-                    mac=b"\0" * 6,
+                    mac=facts[name].mac if name in facts else bytes(6),
+                    replies=name in facts and facts[name].replies,
+                    mute=name in facts and facts[name].mute,
                     carrier=port.carrier,
                     holds=holds,
                     strangers=port.strangers(self.now),
@@ -324,7 +334,7 @@ class Core:
                     unseen=self.role is Role.PASSIVE and self.passive.unseen(port),
                     answered=self.role is Role.PASSIVE and (port.answered_at or -NEVER) >= self.since,
                 )
-                for port in self.ports.values()
+                for name, port in self.ports.items()
             ),
         )
 

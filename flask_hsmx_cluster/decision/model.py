@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
+from typing import Protocol
 
 from .expiry import grace_s
 
@@ -152,6 +153,14 @@ class PortReport:
     answered: bool = False
     replies: bool = False
     mute: bool = False
+
+
+class PortFacts(Protocol):
+    """The part of a :class:`PortReport` that the agent knows, and the decision core only passes on."""
+
+    mac: bytes
+    replies: bool
+    mute: bool
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hmac
 import struct
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import lru_cache
@@ -98,9 +98,20 @@ class _PathState:
     sent: OrderedDict[int, float] = field(default_factory=OrderedDict)
 
 
+@lru_cache(maxsize=8)  # OpenSSL takes longer to set a key up than to sign
+def _keyed(key: bytes) -> hmac.HMAC:
+    return hmac.new(key, digestmod="sha256")
+
+
+def _signature(key: bytes, data: bytes) -> bytes:
+    signer = _keyed(key).copy()
+    signer.update(data)
+    return signer.digest()
+
+
 def is_signed(data: bytes, key: bytes) -> bool:
     """Return whether a datagram ends with its HMAC under a key."""
-    return hmac.compare_digest(hmac.digest(key, data[:-_MAC_SIZE], "sha256"), data[-_MAC_SIZE:])
+    return hmac.compare_digest(_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
 
 
 def origin(data: bytes) -> tuple[int, bytes, bytes] | None:
@@ -144,7 +155,7 @@ class Codec:
         self._challenges = challenges
         self._challenge = challenges.draw()
         self._peer_incarnation: bytes | None = None
-        self._paths: dict[int, _PathState] = {}
+        self._paths = defaultdict[int, _PathState](_PathState)
         self._counter = 0
         self._newest = 0
         self._packed: tuple[Beat | None, bytes] = (None, b"")
@@ -154,7 +165,7 @@ class Codec:
 
         :param response: the challenge to answer, if it is not the peer's but a clone's.
         """
-        path = self._paths.setdefault(tag, _PathState())
+        path = self._paths[tag]
         self._counter += 1
         path.sent[self._counter] = now
         if len(path.sent) > _RTT_RING:
@@ -180,7 +191,7 @@ class Codec:
             + self._packed[1]
         )
         self.counters["sent"] += 1
-        return data + hmac.digest(self.keys[self.signing], data, "sha256")
+        return data + _signature(self.keys[self.signing], data)
 
     def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | Refusal:
         """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
@@ -229,7 +240,7 @@ class Codec:
         beat = _parse_body(data[_HEADER.size : -_MAC_SIZE])
         if beat is None:
             return Refusal.MALFORMED
-        path = self._paths.setdefault(tag, _PathState())
+        path = self._paths[tag]
         if incarnation != self._peer_incarnation:
             path.response = challenge
             if response != self._challenge:

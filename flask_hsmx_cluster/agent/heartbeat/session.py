@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from ...decision import events
 from ...decision.core import Core
@@ -388,17 +388,7 @@ class Session:
                 path.send(self.codec.encode(beat, path.tag, now))
 
     def _beat(self, kind: Kind, motive: Motive) -> Beat:
-        beat = self.core.beat(kind, motive)
-        return replace(
-            beat,
-            forwards=self.forwards,
-            ports=tuple(
-                replace(report, mac=port.mac, replies=port.replies, mute=port.mute)
-                if (port := self.watched.get(name))
-                else report
-                for name, report in zip(self.core.plan.ports, beat.ports, strict=True)
-            ),
-        )
+        return self.core.beat(kind, motive, self.watched, self.forwards)
 
     def _claim(self, effect: events.Claim) -> None:
         self.hear_additions(False)
