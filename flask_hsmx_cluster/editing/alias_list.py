@@ -31,7 +31,10 @@ _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|br|bond)[0-9][\w.]*", re.I
 #: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
 _LIKE_A_PIECE = re.compile(
     r"(([-–—~+&.:]+|to|and|bis|thru|through|until) ?\.?([0-9]{1,3}|[0-9a-f]{1,2})"
-    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6})(?![^ ,;/])", re.I)
+    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])", re.I)
+#: A number at the beginning of a note, or set apart at its end, may be a prefix length.
+_LIKE_A_LENGTH = re.compile(
+    r"^(?:subnet |[(\[])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])|\D(?:,| /) ([0-9]{1,3}) ?$", re.I)
 
 
 @dataclass
@@ -97,7 +100,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
             header = headers[at]
             found.left_out += [_("The column “%(name)s” is left out.", name=name[:40]) for name in header.unknown]
             continue
-        if at < titles_end and not spelling.address_in(line):
+        if at < titles_end and _is_title(line):
             title = spelling.tidy(line).strip(',;" ')[:40]
             found.left_out.append(_("Line %(n)s, “%(what)s”, is left out as a title.", n=at + 1, what=title))
             continue
@@ -143,13 +146,18 @@ def _headers(lines: Sequence[str]) -> dict[int, alias_table.Header]:
         if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, "#;IP;Note" numbers its rows
             continue
         if spelling.address_in(line):
-            begun = True
+            begun = begun or not _is_title(line)
         elif header := alias_table.header(line):
             if not begun:
                 found = {at: header}
             elif len(set(header.kinds) - {""}) > 1:  # else a row that lacks its address, with the note "Alias 3"
                 found[at] = header
     return found
+
+
+def _is_title(line: str) -> bool:
+    """Tell whether a line above the header is no alias. A title may name a network: "Aliases in 10.0.0.0/24"."""
+    return not spelling.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
 def _says_nothing(line: str, header: alias_table.Header | None) -> bool:
@@ -162,7 +170,7 @@ def _says_nothing(line: str, header: alias_table.Header | None) -> bool:
 def _in_order(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
     plain = spelling.tidy(line)
-    if re.match(r"[0-9.]+(, ?[0-9]{1,3})+$", plain) and spelling.address_in(plain):
+    if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and spelling.address_in(plain):
         raise ValueError(_("The number after the comma is not clear. Write a prefix length after a slash, "
                            "and each address on a line of its own."))
     separator = next((sign for sign in line.strip() if sign in alias_table.SEPARATORS), ",")
@@ -212,12 +220,12 @@ def _doubt(written: spelling.Written, note: str, port: str, ports: Collection[st
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
     if found := _LIKE_A_PIECE.match(note):
         return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=found[0][:40])
-    found = re.match(r"\(?([0-9]{1,3})(\.0)?($|[ ,;)])", note)
-    if found and written.prefix is None and int(found[1]) <= written.first.max_prefixlen:
-        return _("If %(n)s is the prefix length, write /%(n)s.", n=found[1])
+    found = _LIKE_A_LENGTH.search(note)
+    if found and written.prefix is None and (length := int(found[1] or found[2])) <= written.first.max_prefixlen:
+        return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
     words = [] if written.port else re.findall(r"\w[\w.-]*", note)
-    for name in (spelling.port(word, ports) for word in words[:2] + words[-1:]):
-        if name != port and (name in ports or _LIKE_A_PORT.fullmatch(name)):
+    for name in (spelling.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
+        if name != (written.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
             return _("If %(port)s is the port, write @%(port)s after the address.", port=name[:40])
     return ""
 

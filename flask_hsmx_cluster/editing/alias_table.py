@@ -16,14 +16,16 @@ ROW_LINES = 8
 
 #: What a column holds, by its name in lower-case letters alone.
 _COLUMNS = {
-    "address": "(public|external|start|first)?(ipv?)?(ips?|ipv|addr|add?ress(es?)?|alias(es)?|range)(prefix|cidr|mask)?"
-               "|from|first|start",
-    "last": "(to|last|end)(ip)?(address)?",
+    "address": "(public|external|virtual|alias|from|start|first)?(ipv?)?(ips?|ipv|addr|add?ress(es?)?|alias(es)?|range)"
+               "(prefix|cidr|(net)?mask)?|(ip|range)?(from|first|start)",
+    "last": "(ip|range)?(to|last|end|stop|until)(ip)?(address)?",
     "prefix": "(sub)?(netz?|network)?maske?(bits|length)?|prefix(len|length)?|cidr|bits|length",
     "port": "(network)?(port|interface)(name)?|iface|dev|nic",
     "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose",
 }
 _COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
+#: A column with such a name may hold prefix lengths, wherever it stands.
+_LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr", re.I)
 
 
 @dataclass(frozen=True)
@@ -47,7 +49,9 @@ class Header:
         if any(row[len(self.kinds):]):
             raise ValueError(_("It has more cells than the header. Put a note with a separator in quotes."))
         said: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
-        for kind, cell in zip(self.kinds, row, strict=False):
+        for name, kind, cell in zip(self.names, self.kinds, row, strict=False):
+            if not name and spelling.address_in(cell) and not is_prefix(cell):
+                raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
             if cell and cell != "-":
                 said[kind].append(cell)
         if len(said["address"]) != 1:
@@ -57,9 +61,11 @@ class Header:
         for cell in said["port"]:
             written = replace(written, port=spelling.port_of(written, cell, ports))
         beside = self.kinds.index("address") + 1
-        for kind, cell in zip(self.kinds[beside : beside + 1], row[beside:], strict=False):
-            if not kind and written.prefix is None and cell.isdecimal() and int(cell) <= written.first.max_prefixlen:
-                raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=int(cell)))
+        for at, (name, kind, cell) in enumerate(zip(self.names, self.kinds, row, strict=False)):
+            number = cell.removesuffix(".0")
+            doubtful = not kind and written.prefix is None and (at == beside or _LIKE_A_PREFIX.search(name))
+            if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
+                raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
         for cell in said[""] + said["note"]:
             if written.prefix is None and is_prefix(cell.removeprefix(spelling.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
@@ -77,7 +83,7 @@ def header(line: str) -> Header | None:
         return None
     kinds = [_kind(name) for name in names]
     if len(names) == 1:  # blanks make no columns: the lines below are read by what is in them
-        words = [_kind(word) for word in names[0].split()]
+        words = [_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
         return Header("", [], []) if kinds == ["address"] or (all(words) and "address" in words) else None
     # A note has little room: of several columns that could be it, the first one is.
     note = kinds.index("note") if "note" in kinds else None

@@ -33,8 +33,8 @@ _PORT = re.compile(r" ?@ ?([^ ,;/]*)")
 NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
 _PREFIX = re.compile(
     rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
-    r"| (?:(?:subnet ?|net)?mask|prefix(?:len)?)[ :=]*([0-9][0-9a-fx.]*)"
-    rf"|[ ,;]+({NETMASK})| ?\(({NETMASK})\)", re.I)
+    r"| (?:(?:subnet[ -]?|net)?mask|prefix(?:[ -]?len(?:gth)?)?|cidr)[ :=]*([0-9][0-9a-fx.]*)"
+    rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)", re.I)
 
 
 @dataclass(frozen=True)
