@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from flask import Response, abort, current_app, request
 
-from ..errors import NotAllowed
+from ..errors import NotAllowed, RequestRefused
 from ..extension import Action, state
 from .answers import json_error
 
@@ -66,11 +66,15 @@ def guard() -> Response | None:
     if may is not None and may():
         return None
     action: Action = "view" if endpoint.endswith(".static") else getattr(view, "hsmx_needs", None) or "administer"
+    by_program = endpoint.rpartition(".")[2].startswith("api_")
     if not state().allows(action):
-        if endpoint.rpartition(".")[2].startswith("api_"):  # its caller is a program
+        if by_program:
             return json_error(NotAllowed("You may not do this.", f"It needs the permission {action}."))
         abort(403)
     if request.method == "POST" and not is_short():
+        if by_program:
+            return json_error(RequestRefused(
+                "The body is too long, or its length is not stated.", "Send less, with a Content-Length."), 413)
         abort(413)
     return None
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, request
 from flask_wtf.csrf import validate_csrf
+from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
 from ..control import VERBS, read_json
@@ -104,6 +105,9 @@ def _writer(
             return jsonify(through(arguments) if through else state().call(verb, **arguments))
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
+        except RequestEntityTooLarge:
+            return json_error(RequestRefused(
+                "The body is longer than the app allows.", "Send less, or raise its MAX_CONTENT_LENGTH."), 413)
 
     view.__name__ = f"api_post_{verb}"
     return view

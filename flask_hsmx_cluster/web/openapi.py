@@ -25,6 +25,7 @@ _ERRORS = {
     "503": "The agent does not run.",
 }
 _MALFORMED = {"400": "The body, or the query, is not what this path takes."}
+_TOO_LONG = {"413": "The body is far too long, or its length is not stated."}
 
 
 def register(blueprint: Blueprint) -> None:
@@ -64,6 +65,8 @@ def document() -> dict[str, Any]:
 def _operation(path: str, method: str) -> dict[str, Any]:
     summary, answer, query = schemas.OPERATIONS[path, method]
     errors = {**_MALFORMED, **_ERRORS} if method == "POST" or query else _ERRORS
+    if method == "POST":
+        errors = errors | _TOO_LONG
     content = {"application/json": {"schema": answer}}
     if "format" in query:
         content["text/csv"] = {"schema": schemas.TEXT}

@@ -184,3 +184,10 @@ def test_status_json_without_agent(client: Any) -> None:
     assert client.get(PREFIX + "/status.json").json["error"]["code"] == "agent_unavailable"
     answer = client.get(PREFIX + "/status.json?parts=1")
     assert answer.status_code == 503 and "not running" in answer.json["parts"]["headline"]
+
+
+def test_a_body_that_is_too_long_is_refused_in_json(client: Any, formed: FakeAgent) -> None:
+    client.application.config["MAX_CONTENT_LENGTH"] = 50
+    for size, remedy in ((2**20, "Content-Length"), (50, "MAX_CONTENT_LENGTH")):
+        answer = post(client, "aliases", lines="x" * size)
+        assert answer.status_code == 413 and remedy in answer.json["error"]["remedy"]
