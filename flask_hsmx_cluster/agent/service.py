@@ -457,8 +457,9 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._firewall.preflight(report)
         if heads is not None and self._cluster.has_peer(heads):
             holes = self._path_mtu.findings()
-            report.add("path_mtu", holes)
-            report.checked["path_mtu"] = not holes
+            if holes or self._path_mtu.measured:
+                report.add("path_mtu", holes)
+                report.checked["path_mtu"] = not holes
         return report
 
     def _who(self) -> tuple[str, str]:

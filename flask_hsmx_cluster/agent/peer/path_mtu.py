@@ -62,6 +62,11 @@ class PathMtu:
         self._outbound: dict[str, Reading] = {}
         exchange.handle("probe_mtu", self._on_probe)
 
+    @property
+    def measured(self) -> bool:
+        """Whether there is a reading: an absent gateway, or one of an older version, gives none."""
+        return bool(self._inbound)
+
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of the job that measures."""
         return {JOB: (EVERY_S, self.measure)}
