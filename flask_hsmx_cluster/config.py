@@ -17,7 +17,7 @@ from sqlalchemy.exc import ArgumentError
 from .arbiter.declare import MOST_ENDPOINTS, Arbiter, address_of
 from .errors import ClusterError, ConfigError
 from .files.declare import Files, Tree, check_together, tree_from
-from .services.declare import Hook, Service, hook_from, service_from
+from .services.declare import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
 
 T = TypeVar("T")
 #: The firmware's version, or how to ask for it.
@@ -58,6 +58,8 @@ class ConfigVars:
     SERVICES = "HSMX_CLUSTER_SERVICES"
     #: Commands that are called at a change of role: see docs/services.md. A list, or its JSON. Default: none.
     HOOKS = "HSMX_CLUSTER_HOOKS"
+    #: Checks of portal, DHCP, DNS and uplink: see docs/guests.md. A list, or its JSON. Default: none.
+    GUEST_CHECKS = "HSMX_CLUSTER_GUEST_CHECKS"
     #: Where the pages are. Default ``/network/cluster``. The same on both gateways.
     URL_PREFIX = "HSMX_CLUSTER_URL_PREFIX"
     #: The host's template that the pages extend. Default: the extension's own.
@@ -122,6 +124,7 @@ class Config:
     passive_internet: str
     services: tuple[Service, ...]
     hooks: tuple[Hook, ...]
+    guest_checks: tuple[GuestCheck, ...]
     url_prefix: str
     base_template: str
     network_settings_url: str
@@ -168,6 +171,7 @@ class Config:
             passive_internet=_outside(values),
             services=tuple(_stated(values, ConfigVars.SERVICES, service_from)),
             hooks=tuple(_stated(values, ConfigVars.HOOKS, hook_from)),
+            guest_checks=tuple(_stated(values, ConfigVars.GUEST_CHECKS, guest_check_from, "docs/guests.md")),
             url_prefix=_prefix(values, register_blueprint),
             base_template=_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
             network_settings_url=_link(values, ConfigVars.NETWORK_SETTINGS_URL),

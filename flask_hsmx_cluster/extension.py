@@ -401,7 +401,8 @@ def _services(found: _State, hook_runner: Sequence[str]) -> str:
         registered = [one for one in registered if one.number < 0]
     hooks = [one for one in registered if isinstance(one, Hook)]
     checks = [one for one in registered if isinstance(one, Check)]
-    stated = Statement(found.config.services, (*found.config.hooks, *hooks), tuple(checks), tuple(hook_runner))
+    config = found.config
+    stated = Statement(config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks)
     return stated.to_json() if stated else ""
 
 

@@ -1,4 +1,4 @@
-"""What the firmware wants to follow the role, as it states it: services and hooks. Checked, and touches nothing.
+"""What the firmware wants to follow the role, as it states it: services, hooks, checks. It touches nothing.
 
 The same on both gateways: they run the same firmware.
 """
@@ -9,7 +9,8 @@ import json
 import os
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, fields
+from dataclasses import MISSING, asdict, dataclass, fields
+from ipaddress import ip_address
 from typing import Any, Self, TypeVar
 
 from ..errors import ConfigError
@@ -24,9 +25,16 @@ NAME_MOST, PARTS_MOST, PART_MOST, STATED_MOST = 40, 100, 1000, 64
 LIMIT_LEAST_S, LIMIT_MOST_S = 0.1, 60.0
 #: Most time between two health checks, s.
 EVERY_MOST_S = 3600.0
+#: By the kind of a guest check: what people call it, the form of its ``ask``, and the remedy for a wrong one.
+_GUEST_KINDS = {
+    "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "State a path, for example /welcome or :8080/welcome."),
+    "dhcp": ("DHCP", "", "Leave it out."),
+    "dns": ("DNS", r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", "State a name, for example www.example.com."),
+    "uplink": ("uplink", r" *\S.{0,200}", "State addresses with ports: 192.0.2.1:443, or with ipv6 [2001:db8::1]:443."),
+}
 
 Argv = tuple[str, ...]
-T = TypeVar("T", "Service", "Hook", "Check")
+T = TypeVar("T", "Service", "Hook", "Check", "GuestCheck")
 
 
 @dataclass(frozen=True)
@@ -42,6 +50,7 @@ class Service:
     :param unit: a systemd unit.
     :param run: a program that stays in the foreground.
     :param start: starts it and ends; ``stop`` ends it; ``status`` ends with 0 if it runs, with another code if not.
+    :param refresh: of one that runs on both: brings what it keeps in the kernel up to date before the addresses come.
     """
 
     name: str
@@ -53,14 +62,17 @@ class Service:
     start: Argv = ()
     stop: Argv = ()
     status: Argv = ()
+    refresh: Argv = ()
 
     def __post_init__(self) -> None:
         _name(self)
         _one_of(self, "runs_on", ("active", "both"))
         _one_of(self, "when", ("before", "after"))
         _limit(self)
-        for part in ("run", "start", "stop", "status"):
+        for part in ("run", "start", "stop", "status", "refresh"):
             _command(self, part)
+        if self.refresh and self.runs_on != "both":
+            raise _refuse(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
         if not isinstance(self.unit, str):
             raise _refuse(self, "unit must be a text", "For example kea.service.")
         if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
@@ -132,6 +144,61 @@ class Check:
 
 
 @dataclass(frozen=True)
+class GuestCheck:
+    """A ready-made check that asks what a guest would ask.
+
+    :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
+    :param port: the guests' network port. Its first shared address is asked.
+    :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
+    :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
+    """
+
+    kind: str
+    port: str
+    ask: str = ""
+    runs_on: str = "active"
+    name: str = ""
+    ipv6: bool = False
+    every_s: float = 5.0
+    limit_s: float = 4.0
+    moves_role: bool = True
+
+    def __post_init__(self) -> None:
+        _one_of(self, "kind", tuple(_GUEST_KINDS))
+        word, form, example = _GUEST_KINDS[self.kind]
+        if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
+            raise _refuse(self, "port must be the name of a network port", "For example lan0.")
+        object.__setattr__(self, "name", self.name or f"{word} on {self.port}{', IPv6' if self.ipv6 else ''}")
+        _name(self)
+        _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
+        _limit(self)
+        _limit(self, "every_s", LIMIT_LEAST_S, EVERY_MOST_S)
+        if type(self.moves_role) is not bool or type(self.ipv6) is not bool:
+            raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
+        if self.kind == "dhcp" and self.ipv6:
+            raise _refuse(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
+        if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
+            raise _refuse(self, f"ask must not be {self.ask!r:.60}", example)
+
+    def page(self) -> tuple[int, str]:
+        """Return TCP port and path of a portal."""
+        port, _, path = self.ask.partition("/")
+        return int(port[1:] or 80), f"/{path}"
+
+    def targets(self) -> list[tuple[str, int]]:
+        """Return address and TCP port of each host that an uplink is to reach."""
+        return [(host.strip("[]"), int(port)) for host, _, port in (one.rpartition(":") for one in self.ask.split())]
+
+    def _can_connect(self) -> bool:
+        if self.kind != "uplink":
+            return self.kind != "portal" or 0 < self.page()[0] < 65536
+        try:
+            return all((ip_address(host).version == 6) is self.ipv6 and 0 < tcp < 65536 for host, tcp in self.targets())
+        except ValueError:
+            return False
+
+
+@dataclass(frozen=True)
 class Statement:
     """All that the firmware states.
 
@@ -142,12 +209,13 @@ class Statement:
     hooks: tuple[Hook, ...] = ()
     checks: tuple[Check, ...] = ()
     runner: Argv = ()
+    guest_checks: tuple[GuestCheck, ...] = ()
 
     def __post_init__(self) -> None:
         for what, names in (
             ("Service", [one.name for one in self.services]),
             ("Hook", [f"{one.name} ({one.step})" for one in self.hooks]),
-            ("Check", [one.name for one in self.checks]),
+            ("Check", [one.name for one in self.checks] + [one.name for one in self.guest_checks]),
         ):
             if len(names) > STATED_MOST:
                 raise ConfigError(f"More than {STATED_MOST} of the kind {what} are stated.", "State fewer.")
@@ -155,7 +223,7 @@ class Statement:
                 raise ConfigError(f"{what} {name} is stated twice.", "Give each its own name.")
 
     def __bool__(self) -> bool:
-        return bool(self.services or self.hooks or self.checks)
+        return bool(self.services or self.hooks or self.checks or self.guest_checks)
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -173,6 +241,7 @@ class Statement:
                 tuple(_made(Hook, one) for one in told["hooks"]),
                 tuple(_made(Check, one) for one in told["checks"]),
                 tuple(str(part) for part in told["runner"]),
+                tuple(guest_check_from(one) for one in told.get("guest_checks", ())),
             )
         except (ValueError, KeyError, TypeError) as error:
             raise ConfigError(f"What follows the role cannot be read: {error!r:.100}") from None
@@ -212,6 +281,14 @@ def check_from(told: object) -> Check:
     return _made(Check, told)
 
 
+def guest_check_from(told: object) -> GuestCheck:
+    """Return a guest check as the host states it.
+
+    :raises ConfigError: it cannot work; names the field.
+    """
+    return _made(GuestCheck, told)
+
+
 def _made(kind: type[T], told: object) -> T:
     word = kind.__name__
     if not isinstance(told, Mapping):
@@ -221,11 +298,12 @@ def _made(kind: type[T], told: object) -> T:
         if name not in known:
             raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
     argvs: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
+    for missing in (field.name for field in fields(kind) if field.default is MISSING and field.name not in told):
+        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing} is missing.", "State it.")
     try:
         return kind(**argvs)
     except TypeError:
-        missing = "name" if "name" not in told else "step"
-        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing} is missing.", "State it.") from None
+        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
 
 
 def _refuse(one: Any, problem: str, remedy: str) -> ConfigError:

@@ -39,6 +39,8 @@ class Managed:
         self.failures = 0
         self.again_at = float("-inf")
         self.asked_at = UNKNOWN  #: when it was last known whether it runs
+        self.stale: ClusterError | None = None  #: why its refresh failed when this gateway became active
+        self.refresh_at = float("-inf")
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return what starts it, stops it, and tells whether it runs."""
@@ -83,6 +85,14 @@ class Managed:
         if self.runs and now - self.since > STEADY_S:
             self.failures, self.problem = 0, None
 
+    def refresh(self) -> None:
+        """Have it bring the kernel up to date."""
+        try:
+            Program(self.service.refresh, self.mark).succeed(self.service.limit_s)
+            self.stale = None
+        except CommandFailed as error:
+            self.stale, self.refresh_at = error, boot_time_s() + AGAIN_AFTER_S
+
     def as_dict(self, wanted: bool) -> dict[str, Any]:
         one = self.service
         state = "runs" if self.runs else "stopped"
@@ -91,7 +101,7 @@ class Managed:
         return {
             "name": one.name, "runs_on": one.runs_on, "when": one.when, "wanted": wanted, "runs": self.runs,
             "state": state, "since_s": round(boot_time_s() - self.since, 1), "restarts": self.failures,
-            "problem": self.problem.message if self.problem else "",
+            "problem": self.problem.message if self.problem else "", "stale": self.stale.message if self.stale else "",
         }  # fmt: skip
 
 
@@ -120,7 +130,12 @@ class FirmwareServices:
 
     def before_active(self) -> None:
         self._allow({"before"})
-        self._start()
+        try:
+            self._start()
+        finally:
+            for one in self._all:
+                if one.service.refresh and self._allowed:
+                    one.refresh()
 
     def after_active(self) -> None:
         self._allow({"before", "after"})
@@ -128,6 +143,8 @@ class FirmwareServices:
 
     def before_passive(self) -> None:
         self._allow(())
+        for one in self._all:
+            one.stale = None
         self._stop(self._active_only())
 
     def after_passive(self) -> None:
@@ -154,6 +171,8 @@ class FirmwareServices:
                         self._start_one(one)
                     elif one.service.runs_on == "active":
                         self._stop([one])
+                if one.stale and one.runs and now_s >= one.refresh_at:
+                    one.refresh()
             except ClusterError as error:
                 one.failed(error, now_s)
 
@@ -251,6 +270,10 @@ class FirmwareServices:
 
     def _alarms(self, one: Managed) -> list[dict[str, str]]:
         wanted, name, problem = self._wanted(one), one.service.name, one.problem
+        if (stale := one.stale) and one.runs:
+            text = f"Service {name} could not be refreshed, so guests may have to log in again: {stale.message}"
+            remedy = f"{stale.remedy} It is tried again by itself."
+            return [{"key": f"service_{name}", "severity": "critical", "text": text, "remedy": remedy}]
         if problem is None or (one.runs is wanted and one.failures < 2):
             return []
         if one.runs and wanted:

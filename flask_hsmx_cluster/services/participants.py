@@ -10,6 +10,7 @@ from .checks import Checks
 from .conntrack import ConnectionTracking
 from .files import DeclaredFiles
 from .firmware import FirmwareServices
+from .guest_checks import GuestChecks
 from .hooks import Hooks
 from .participant import Participant
 from .passive_internet import PassiveInternet
@@ -22,7 +23,6 @@ def participants(situation: Situation) -> list[Participant]:
     """Return all of them, in the order in which they become active; a hand-over is the other way round."""
     runner = Runner()
     return [
-        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(),
-        FirmwareServices(), Hooks(situation, runner),
-        Checks(runner),
+        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(), FirmwareServices(),
+        Hooks(situation, runner), Checks(runner), GuestChecks(),
     ]  # fmt: skip

@@ -36,7 +36,7 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
     told = status.get("services")
     if told is None or status["cluster"] is None:
         return None
-    stated = (*_services(told), *_hooks(told), *_checks(told))
+    stated = (*_services(told), *_hooks(told), *_checks(told), *_guests(told))
     of_traffic = tuple(traffic(told, status.get("alarms", ())))
     rows = (*stated, *(row for row, _remedy in of_traffic))
     if not rows and not told["problem"]:
@@ -68,6 +68,8 @@ def _services(told: dict[str, Any]) -> Iterator[Row]:
             yield Row("bad", name, text)
         elif one["state"] == "changes":
             yield Row("info", name, _("is being started") if one["wanted"] else _("is being stopped"))
+        elif one.get("stale"):
+            yield Row("bad", name, _("could not be refreshed: %(why)s", why=one["stale"]))
         elif one["runs"]:
             again = _(" Started again %(n)s times: %(why)s", n=one["restarts"], why=one["problem"])
             where = _("on both gateways") if one["runs_on"] == "both" else _("on the active gateway only")
@@ -89,6 +91,26 @@ def _checks(told: dict[str, Any]) -> Iterator[Row]:
         else:
             yield Row("bad" if one["moves_role"] else "warn", name,
                       _("failed %(time)s ago: %(why)s", time=ago, why=one["problem"]))  # fmt: skip
+
+
+def _guests(told: dict[str, Any]) -> Iterator[Row]:
+    for one in told.get("guest_checks", ()):
+        name, served, standby = _("Check %(name)s", name=one["name"]), one["served"], one["standby"]
+        if not one["address"]:
+            yield Row("plain", name, _("not carried out: the settings have no shared address for it on %(port)s",
+                                       port=one["port"]))  # fmt: skip
+        elif served["state"] == "bad":
+            yield Row("bad", name, _("guests are not served: %(why)s", why=served["problem"]))
+        elif standby["state"] == "bad":
+            yield Row("bad", name, _("this gateway could not serve guests: %(why)s", why=standby["problem"]))
+        elif problem := served["problem"] or standby["problem"]:
+            yield Row("plain", name, _("is being repeated: %(why)s", why=problem))
+        elif served["state"] == "good":
+            yield Row("ok", name, _("guests are served") if one["active"] else _("the active gateway serves guests"))
+        elif standby["state"] == "good":
+            yield Row("ok", name, _("this gateway could serve guests"))
+        else:
+            yield Row("plain", name, _("not carried out yet") if one["active"] else _("left to the active gateway"))
 
 
 def _hooks(told: dict[str, Any]) -> Iterator[Row]:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
 from ...files.declare import STEPS_SOCKET
-from ...services.declare import Statement
+from ...network.virtual_mac import device_name
+from ...services.declare import GuestCheck, Statement
 from ...settings import pppoe
+from ...settings.model import Settings
 from ..cluster import Cluster
 from .guest_traffic import conntrack_setup, passive_internet_setup
 
@@ -52,20 +55,26 @@ def _pppoe(cluster: Cluster) -> Part | None:
     return Part(setup, before_passive=True)
 
 
-def _stated(cluster: Cluster) -> Statement:
-    text = cluster.config.services
+def stated_by(cluster: Cluster) -> Statement:
+    """Return what the firmware states."""
+    return _read(cluster.config.services)
+
+
+@lru_cache(maxsize=1)
+def _read(text: str) -> Statement:
     return Statement.from_json(text) if text else Statement()
 
 
 def _services(cluster: Cluster) -> Part | None:
-    services = _stated(cluster).services
+    services = stated_by(cluster).services
     setup = {"owner": cluster.config.state_dir, "services": [asdict(one) for one in services]}
     active = [one for one in services if one.runs_on == "active"]
-    return Part(setup, any(one.when == "before" for one in active), bool(active)) if services else None
+    awaited = any(one.when == "before" for one in active) or any(one.refresh for one in services)
+    return Part(setup, awaited, bool(active)) if services else None
 
 
 def _hooks(cluster: Cluster) -> Part | None:
-    stated = _stated(cluster)
+    stated = stated_by(cluster)
     hooks = [asdict(one) for one in stated.hooks]
     setup = {"owner": cluster.config.state_dir, "hooks": hooks, "runner": list(stated.runner)}
     steps = {one.step for one in stated.hooks}
@@ -73,15 +82,32 @@ def _hooks(cluster: Cluster) -> Part | None:
 
 
 def _checks(cluster: Cluster) -> Part | None:
-    stated = _stated(cluster)
+    stated = stated_by(cluster)
     checks = [asdict(one) for one in stated.checks]
     setup = {"owner": cluster.config.state_dir, "checks": checks, "runner": list(stated.runner)}
     return Part(setup) if checks else None
 
 
+def _guest_checks(cluster: Cluster) -> Part | None:
+    if not (checks := stated_by(cluster).guest_checks):
+        return None
+    settings = cluster.require_heads().applied.settings
+    return Part({"checks": [_placed(one, settings) for one in checks]})
+
+
+def _placed(check: GuestCheck, settings: Settings) -> dict[str, Any]:
+    """Return a check with the address that guests use on its port, and the device that has it."""
+    virtual = [one for one in settings.virtual_ips if one.port == check.port]
+    shared = [one.address for one in settings.networks if one.port == check.port] + [one.address for one in virtual]
+    fitting = (str(one.ip) for one in shared if (one.version == 6) is check.ipv6 and not one.is_link_local)
+    device = device_name(check.port) if any(one.virtual_mac for one in virtual) else check.port
+    return {"check": asdict(check), "address": next(fitting, ""), "device": device}
+
+
 def checks_that_move(cluster: Cluster) -> tuple[str, ...]:
     """Return the names of the checks that may move the role, in an order that is the same on both gateways."""
-    return tuple(one.name for one in _stated(cluster).checks if one.moves_role)
+    stated = stated_by(cluster)
+    return (*(one.name for one in stated.checks if one.moves_role), *(one.name for one in stated.guest_checks))
 
 
 #: By the participant's name: what it is told while this gateway is in a cluster; None: there is nothing for it to do.
@@ -95,4 +121,5 @@ PARTS: Mapping[str, Callable[[Cluster], Part | None]] = {
     "services": _services,
     "hooks": _hooks,
     "checks": _checks,
+    "guest_checks": _guest_checks,
 }

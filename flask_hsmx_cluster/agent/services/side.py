@@ -15,8 +15,10 @@ from ..cluster import Cluster
 from ..heartbeat.services_hand import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesHand, ServicesLink
 from ..heartbeat.status import Showing, brought_up_to_date
 from ..jobs import Periodic
+from ..peer.exchange import Exchange
 from .guest_traffic import conntrack_has_gone, conntrack_is_absent
-from .setup import BOUND_LEASES, PARTS, Part, checks_that_move
+from .guest_watch import GuestWatch
+from .setup import BOUND_LEASES, PARTS, Part, checks_that_move, stated_by
 
 log = logging.getLogger(__name__)
 SET_UP_EVERY_S = 2.0
@@ -49,12 +51,19 @@ class ServicesSide:
         self._answered_at = boot_time_s()
         self._problem: ClusterError | None = None
         self._showing: dict[str, Showing] = {}
+        self._guests: GuestWatch | None = None
+
+    def watch_guests(self, exchange: Exchange) -> None:
+        """Judge the guest checks together with the other gateway, if the firmware states any."""
+        if stated_by(self._cluster).guest_checks:
+            self._guests = GuestWatch(self._cluster, exchange, lambda: self.shown("guest_checks").get("checks", []))
 
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each job, by name."""
         return {
             "services: set-up": (lambda: self.every(SET_UP_EVERY_S), self.set_up),
             "services: look": (lambda: self.every(LOOK_EVERY_S), self.look),
+            **({"services: guests": (lambda: self.every(LOOK_EVERY_S), self._guests.look)} if self._guests else {}),
         }
 
     def every(self, period_s: float) -> float:
@@ -152,7 +161,8 @@ class ServicesSide:
         """Let the decision core weigh the checks that may move the role."""
         found = {one["name"]: one["state"] for one in self.shown("checks").get("checks", ())}
         for number, name in enumerate(self._hand.checks):
-            self._cluster.hot.report_health(Cause(CauseKind.SERVICE, number), found.get(name) == "bad")
+            if name in found:
+                self._cluster.hot.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
 
     def command(self, participant: str, **wish: Any) -> None:
         """Tell a participant what an operator wants of it.
@@ -179,6 +189,7 @@ class ServicesSide:
             "hooks": hooks.get("hooks", []),
             "hooks_ready": hooks.get("ready", True),
             "checks": checks.get("checks", []),
+            "guest_checks": self._guests.status() if self._guests else [],
             "conntrack": {"state": "absent"} if self._conntrack_absent else self.shown("conntrack"),
             "passive_internet": self.shown("passive_internet"),
         }
@@ -206,6 +217,8 @@ class ServicesSide:
             yield Showing("conntrack", "warning",
                           "conntrackd is no longer installed: guests' connections break at a fail-over.",
                           "Install it: apt-get install conntrackd. It is used as soon as it is there.")  # fmt: skip
+        if self._guests:
+            yield from self._guests.alarms()
         for shown in self._shown.get("participants", {}).values():
             for one in shown.get("alarms", ()):
                 yield Showing(one["key"], one["severity"], one["text"], one["remedy"])
