@@ -47,8 +47,8 @@ def show(first_port: int) -> int:
     """Run the lab until SIGINT or SIGTERM."""
     print("Starting two gateways, a client and a router ...", flush=True)
     with contextlib.ExitStack() as stack:
-        lab = stack.enter_context(Lab(app=APP, postgres=True))
-        machines = stack.enter_context(contextlib.closing(Machines(lab)))
+        lab = stack.enter_context(Lab(app=APP, postgres=True, wan=True))
+        machines = stack.enter_context(contextlib.closing(Machines(lab, portal=True)))
         machines.start()
         port = free_ports(first_port)
         if port != first_port:
@@ -69,6 +69,7 @@ def show(first_port: int) -> int:
   Gateway A   {links['a']}     log in as admin / admin
   Gateway B   {links['b']}     log in as admin / admin
   Virtual IP  {links['virtual']}     whoever is active answers (after forming the cluster)
+  The portal  {links['virtual']}/welcome     log in as a guest, with a code from the page Vouchers
 
 Ctrl-C ends it all.""", flush=True)
         with contextlib.suppress(KeyboardInterrupt):

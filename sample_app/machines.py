@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
+from dataclasses import asdict
 from pathlib import Path
 
-from .lab import Gateway, Lab
+from .lab import Gateway, Lab, wait_for_roles
+from .lab.forming import connect_uplink
+from .lab.guest import Guest, sell_voucher
+from .lab.internet import SITE, Internet
 from .lab.privileges import GROUP, REPOSITORY, command
 from .lab.sshd import PROGRAM as SSHD
+from .portal.site import Site
 
 APP = "sample_app.firmware:create_app"
 
@@ -31,10 +37,14 @@ class Machines:
     """Starts the lab's gateways with the whole firmware on them.
 
     :param lab: an entered lab that was made with ``app=APP``, with or without PostgreSQL.
+    :param portal: with the captive portal, and an internet behind it. The lab needs PostgreSQL and a WAN for it.
     """
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, portal: bool = False) -> None:
         self.lab = lab
+        self.internet = Internet(lab) if portal else None
+        #: Who surfs, after :meth:`check_in`.
+        self.guest: Guest | None = None
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
         for gateway in lab.gateways:
             gateway.environment |= {
@@ -47,8 +57,10 @@ class Machines:
             }
             gateway.serve_https()
             if SSHD.exists():  # files are pulled over ssh
-                gateway.declare_files(portal=[])
+                gateway.declare_files(portal=[], **({"leases": []} if portal else {}))
                 gateway.environment["FIRMWARE_PORTAL_DIR"] = str(gateway.files / "portal")
+            if self.internet:
+                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(asdict(self._site(gateway, self.internet)))
             folder = self._report(gateway).parent
             folder.mkdir(mode=0o750)
             os.chown(folder, NETWORK_UID, GROUP)
@@ -60,6 +72,16 @@ class Machines:
         self.lab.start()
         for gateway in self.lab.gateways:  # The firmware makes its tables when it is first asked for a page.
             gateway.namespace.run(sys.executable, "-c", _FIRST_REQUEST)
+
+    def check_in(self) -> Guest:
+        """Connect the formed pair to the internet, and let a guest log in and surf."""
+        assert self.internet is not None, "there is no portal"
+        connect_uplink(self.lab)
+        guest = Guest(self.lab, self.internet)
+        guest.log_in(sell_voucher(wait_for_roles(self.lab), "The lab's guest"))
+        guest.surf()
+        self.guest = guest
+        return guest
 
     def power_on(self, gateway: Gateway) -> float:
         """Boot a gateway that was off; return when its cables had power, monotonic seconds."""
@@ -73,11 +95,22 @@ class Machines:
         self._start_daemon(gateway)
 
     def close(self) -> None:
-        """End the network daemons."""
+        """End the guest, the internet and the network daemons."""
+        for one in (self.guest, self.internet):
+            if one is not None:
+                one.close()
         for daemon in self._daemons.values():
             daemon.kill()
             daemon.wait()
         self._daemons.clear()
+
+    def _site(self, gateway: Gateway, internet: Internet) -> Site:
+        outside, leases = self.lab.outside, gateway.files / "leases" if gateway.sshd else gateway.state
+        return Site(
+            port="lan0", address=self.lab.virtual_ip, pool="10.0.0.200,10.0.0.250", leases=str(leases / "dhcp.leases"),
+            resolver=outside, probe_name=SITE, probe_host=f"{outside}:80", radius=outside, secret=internet.secret,
+            interim_s=1, socket=str(gateway.state / "gate.sock"),
+        )
 
     def _start_daemon(self, gateway: Gateway) -> None:
         if before := self._daemons.pop(gateway.name, None):

@@ -1,4 +1,4 @@
-"""The tour: forms a cluster in the lab, breaks it in a few ways, and tells what the client saw."""
+"""The tour: forms a cluster in the lab, breaks it in a few ways, and tells what a client and a guest saw."""
 
 from __future__ import annotations
 
@@ -10,11 +10,37 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 
 from .lab import CommandFailed, Gateway, Lab, LabError, Pinger, form, wait_for_roles
+from .lab.guest import Guest, sell_voucher
 from .lab.namespace import PATIENCE_S
 from .machines import APP, Machines
 
 #: How long a gateway that came back is watched for a fail-back that must not happen, s.
 WATCH_S = 4
+#: The firmware's limit for a guest is 10 Mbit/s. A download that is faster than this had none.
+UNLIMITED_MBIT = 12
+
+
+@dataclass(frozen=True)
+class Stay:
+    """How the guest is after a step: how often the portal came again, the speed of a download, the time accounted."""
+
+    logins_lost: int
+    mbit: float
+    accounted_s: int
+
+    @classmethod
+    def of(cls, guest: Guest) -> Stay:
+        """Look at the guest.
+
+        :raises LabError: login, limit or accounting did not go on.
+        """
+        guest.wait_until_served()
+        stay = cls(guest.logins_lost, round(guest.mbit(), 1), guest.records()[-1].seconds)
+        if stay.logins_lost or stay.mbit > UNLIMITED_MBIT:
+            raise LabError(f"the guest has lost the login or the limit: {stay}")
+        if not guest.accounted_once():
+            raise LabError(f"the guest is not accounted once: {guest.records()}")
+        return stay
 
 
 @dataclass(frozen=True)
@@ -22,7 +48,7 @@ class Step:
     """What came of a step.
 
     :param step: what was done.
-    :param held: whether roles, addresses and data ended up as expected.
+    :param held: whether roles, addresses, data and the guest ended up as expected.
     :param outage_ms: the longest time without an answer around it, as the client saw it; None where nobody asked.
     :param active: the active gateway afterwards.
     """
@@ -32,6 +58,7 @@ class Step:
     outage_ms: float | None
     active: str
     problem: str = ""
+    guest: Stay | None = None
 
 
 class Tour:
@@ -46,7 +73,7 @@ class Tour:
         """Do every step; after one that failed the rest is left out."""
         a, b, faults = self.lab.a, self.lab.b, self.lab.faults
         say("form the cluster: `flask cluster create` on gateway A, `flask cluster join` on gateway B")
-        if not self._form():
+        if not self._form(say):
             return self.steps
         with Pinger(self.lab.client, self.lab.virtual_ip) as pinger:
             pinger.wait_for_reply(time.monotonic())
@@ -63,14 +90,16 @@ class Tour:
                     break
         return self.steps
 
-    def _form(self) -> bool:
-        problem = ""
+    def _form(self, say: Callable[[str], None]) -> bool:
+        problem, stay = "", None
         try:
-            form(self.lab)
+            form(self.lab, ipv6=False)
             self._expect(self.lab.a, both=True)
+            say("a guest logs in at the portal with a voucher, and surfs from now on")
+            stay = Stay.of(self.machines.check_in())
         except (LabError, CommandFailed) as error:
             problem = str(error)
-        self.steps.append(Step("form the cluster", not problem, None, self._active(), problem))
+        self.steps.append(Step("form the cluster", not problem, None, self._active(), problem, stay))
         return not problem
 
     def _step(self, pinger: Pinger, step: str, act: Callable[[], float], active: Gateway, both: bool) -> bool:
@@ -80,7 +109,7 @@ class Tour:
         :param both: the other one has to be passive, ready and without the address; else it may be anything but active.
         """
         problem = ""
-        outage = None
+        outage = stay = None
         try:
             voucher = self._sell()
             at = act()
@@ -93,22 +122,17 @@ class Tour:
             outage = pinger.outage_ms(at, within_s=until - at)
             if not self._valid(voucher, active):
                 raise LabError(f"voucher {voucher}, sold a moment before, is not valid on {active.node_name}")
+            stay = Stay.of(self.machines.guest) if self.machines.guest else None
         except (LabError, CommandFailed) as error:
             problem = str(error)
         measured = round(outage, 1) if outage is not None and math.isfinite(outage) else None
-        self.steps.append(Step(step, not problem, measured, self._active(), problem))
+        self.steps.append(Step(step, not problem, measured, self._active(), problem, stay))
         return not problem
 
     def _sell(self) -> str:
         """Sell a voucher on the active gateway, as its firmware does, and return the code."""
-        code = f"TOUR-{len(self.steps):04d}"
         (active,) = (gateway for gateway in self.lab.gateways if gateway.role() == "active")
-        with active.postgres_in_place().connect(user="hsmx") as connection:
-            connection.execute(
-                "INSERT INTO voucher (code, hours, devices, note, state, created_at) "
-                "VALUES (%s, 24, 1, 'sold during the tour', 'unused', now())", (code,)
-            )
-        return code
+        return sell_voucher(active, "sold during the tour")
 
     def _valid(self, voucher: str, gateway: Gateway) -> bool:
         with gateway.postgres_in_place().connect(user="hsmx") as connection:
@@ -153,8 +177,8 @@ def run(as_json: bool) -> int:
     def say(text: str) -> None:
         print(f"  ... {text}", file=sys.stderr, flush=True)
 
-    with Lab(app=APP, postgres=True) as lab:
-        machines = Machines(lab)
+    with Lab(app=APP, postgres=True, wan=True) as lab:
+        machines = Machines(lab, portal=True)
         try:
             say("start two gateways, a client and a router")
             machines.start()
@@ -168,10 +192,12 @@ def run(as_json: bool) -> int:
 def table(steps: list[Step]) -> str:
     """Return the steps as a table for people."""
     width = max(len(step.step) for step in steps)
-    lines = [f"{'step':{width}}  {'held':4}  {'outage':>9}  active", f"{'':-<{width}}  ----  ---------  ------"]
+    lines = [f"{'step':{width}}  {'held':4}  {'outage':>9}  active  the guest",
+             f"{'':-<{width}}  ----  ---------  ------  ---------"]
     for step in steps:
         outage = "-" if step.outage_ms is None else f"{step.outage_ms:.0f} ms"
-        lines.append(f"{step.step:{width}}  {'yes' if step.held else 'NO':4}  {outage:>9}  {step.active}")
+        guest = f"logged in, {step.guest.mbit} Mbit/s, {step.guest.accounted_s} s accounted" if step.guest else "-"
+        lines.append(f"{step.step:{width}}  {'yes' if step.held else 'NO':4}  {outage:>9}  {step.active:6}  {guest}")
         if step.problem:
             lines.append(f"    {step.problem.splitlines()[0]}")
     return "\n".join(lines)

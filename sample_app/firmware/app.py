@@ -46,6 +46,10 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
     app.config.from_mapping(config or {})
     db.init_app(app)
     app.register_blueprint(blueprint)
+    if app.config["FIRMWARE_PORTAL"]:
+        from . import captive  # it brings a table along
+
+        captive.init_app(app)
     if app.config["FIRMWARE_SERVICES"]:
         app.config.setdefault("HSMX_CLUSTER_SERVICES", services.SERVICES)
         app.config.setdefault("HSMX_CLUSTER_HOOKS", services.HOOKS)

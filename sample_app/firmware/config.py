@@ -18,6 +18,8 @@
     cluster's rules from the beginning; default: none.
 ``FIRMWARE_PORTAL_DIR``
     where the portal's pages are written for guests, a directory that both gateways have; default: nowhere.
+``FIRMWARE_PORTAL``
+    the captive portal (see :class:`sample_app.portal.site.Site`), which needs PostgreSQL; default: there is none.
 ``FIRMWARE_SERVICES``
     any text: the stand-ins for services follow the cluster's role, and a hook is called (see :mod:`.services`).
 ``FIRMWARE_HTTPS_PORT``
@@ -51,6 +53,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
         "FIRMWARE_DEMO_DATE": environ.get("FIRMWARE_DEMO_DATE", ""),
         "FIRMWARE_NETWORK_RESULT": environ.get("FIRMWARE_NETWORK_RESULT", ""),
         "FIRMWARE_OTHER_GATEWAY": environ.get("FIRMWARE_OTHER_GATEWAY", ""),
+        "FIRMWARE_PORTAL": environ.get("FIRMWARE_PORTAL", ""),
         "FIRMWARE_PORTAL_DIR": environ.get("FIRMWARE_PORTAL_DIR", ""),
         "FIRMWARE_HTTPS_PORT": int(environ.get("FIRMWARE_HTTPS_PORT") or 0),
         "FIRMWARE_SERVICES": bool(environ.get("FIRMWARE_SERVICES")),

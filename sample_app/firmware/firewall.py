@@ -188,7 +188,9 @@ def result_file(config: Mapping[str, Any]) -> Path:
 
 
 def seeds(config: Mapping[str, Any]) -> Iterator[FirewallRule]:
-    """Yield the rules for the other gateway that a new gateway begins with, if it is told of one."""
+    """Yield the rules that a new gateway begins with for the portal and the other gateway, if it has them."""
+    if config.get("FIRMWARE_PORTAL"):
+        yield FirewallRule(action="allow", protocol="udp", port=67, source="", note="DHCP for guests")
     peers = peers_from(str(config["FIRMWARE_OTHER_GATEWAY"]))
     connections = str(config.get("HSMX_CLUSTER_CONNTRACK", "on")) != "off"
     yield from cluster_rows([str(config["FIRMWARE_VERSION"])], peers, connections)

@@ -1,6 +1,6 @@
 """What of this firmware follows the cluster's role: its services, and what it does when it becomes active.
 
-The sample has no DHCP and no RADIUS server, and no switch: programs that do nothing stand in for them.
+Programs that do nothing stand in for them. A gateway with the portal has real ones (:mod:`sample_app.portal.cluster`).
 """
 
 from __future__ import annotations

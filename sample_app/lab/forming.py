@@ -24,6 +24,17 @@ def form(lab: Lab, *options: str, heartbeat_ms: int = 100, ipv6: bool = True, ti
     wait_for_roles(lab, active=lab.a, timeout_s=timeout_s)
 
 
+def connect_uplink(lab: Lab) -> None:
+    """Give a formed pair the WAN's address, unless it has it, and the default route."""
+    active = wait_for_roles(lab)
+    held = active.call("settings")
+    settings = held["settings"]
+    if not any(one["port"] == "wan0" for one in settings["virtual_ips"]):
+        settings["virtual_ips"].append({"address": f"{lab.wan_ip}/24", "port": "wan0", "off_subnet": True})
+    settings["routes"] = [*settings.get("routes", ()), {"destination": "0.0.0.0/0", "via": lab.wan_router}]
+    active.call("propose", settings=settings, base_revision=held["revision"])
+
+
 def join(lab: Lab, newcomer: Gateway, code: str) -> None:
     """Have a gateway join the cluster of the other one, with a pairing code of that one's."""
     address = lab.other(newcomer).address("sync0").partition("/")[0]

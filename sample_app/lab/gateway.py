@@ -221,6 +221,8 @@ class Gateway:
         if self._packet_rules:
             self.namespace.run("nft", "flush", "ruleset")
             self.namespace.run("conntrack", "--flush")
+            with contextlib.suppress(LabError):  # only a portal has bandwidth limits
+                self.namespace.run("tc", "qdisc", "del", "dev", "lan0", "root")
 
     # Its processes
 

@@ -63,6 +63,8 @@ class Bench:
             threading.Thread(target=self._poll, args=(gateway,), name=f"ask {gateway.name}", daemon=True)
             for gateway in lab.gateways
         ]
+        if machines.internet:
+            self._threads.append(threading.Thread(target=self._check_in, name="check in", daemon=True))
         for thread in self._threads:
             thread.start()
 
@@ -185,7 +187,7 @@ class Bench:
 
         def work() -> None:
             try:
-                form(self.lab)
+                form(self.lab, ipv6=not self.lab.wan)  # a pair has two virtual IPs at most
             except (LabError, OSError) as error:
                 self._note(f"Forming failed: {str(error).splitlines()[0]}", "problem")
             else:
@@ -194,6 +196,18 @@ class Bench:
                 self.forming = False
 
         threading.Thread(target=work, name="form", daemon=True).start()
+
+    def _check_in(self) -> None:
+        """Let a guest come as soon as there is a pair, whoever has formed it."""
+        while self.forming or not all(status and status["readiness"]["ready"] for status in self._status.values()):
+            if self._stop.wait(POLL_S):
+                return
+        try:
+            guest = self.machines.check_in()
+        except (LabError, ClusterError) as error:
+            self._note(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
+        else:
+            self._note(f"The pair got its uplink, and a guest logged in with voucher {guest.voucher}")
 
     # What there is to see
 
@@ -207,7 +221,17 @@ class Bench:
             "gateways": {name: self._gateway(gateway) for name, gateway in self._gateways.items()},
             "pulled": [f"{cable}-{name}" for name, cable in sorted(self._pulled)],
             "client": client,
+            "guest": self._guest(),
             "log": [self._line(entry, now) for entry in self._entries()],
+        }
+
+    def _guest(self) -> dict[str, int] | None:
+        if (guest := self.machines.guest) is None:
+            return None
+        records = guest.records()
+        return {
+            "pages": guest.pages, "errors": guest.errors, "logins_lost": guest.logins_lost,
+            "sessions": len({one.session for one in records}), "seconds": records[-1].seconds if records else 0,
         }
 
     def _gateway(self, gateway: Gateway) -> dict[str, Any]:

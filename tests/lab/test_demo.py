@@ -25,13 +25,14 @@ from sample_app.machines import APP, Machines
 def test_the_tour_holds_and_prints_json_only() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],
-        cwd=REPOSITORY, capture_output=True, text=True, timeout=180,
+        cwd=REPOSITORY, capture_output=True, text=True, timeout=600,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     steps = json.loads(done.stdout)["steps"]
     assert [step["held"] for step in steps] == [True] * 6
     assert [step["active"] for step in steps] == ["A", "B", "B", "A", "B", "B"]
     assert all(step["outage_ms"] >= 0 for step in steps[1:])
+    assert [step["guest"]["logins_lost"] for step in steps] == [0] * 6
 
 
 def test_a_second_demo_takes_other_ports() -> None:

@@ -56,7 +56,13 @@ function draw(state) {
   drawAddress(state);
   drawChart(state.client);
   drawFigure(state);
+  drawGuest(state.guest);
   drawLog(state.log);
+}
+
+function drawGuest(guest) {
+  $("guest").hidden = !guest;
+  if (guest) for (const figure of $("guest").querySelectorAll("b")) text(figure, String(guest[figure.dataset.key]));
 }
 
 function drawGateway(name, gateway, formed) {

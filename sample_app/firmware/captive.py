@@ -1,0 +1,105 @@
+"""The captive portal's page and its table. Only a gateway that has ``FIRMWARE_PORTAL`` loads this module."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import secrets
+import socket
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from flask import Blueprint, Flask, current_app, redirect, render_template, request, url_for
+from flask.typing import ResponseReturnValue
+from sqlalchemy import BigInteger, DateTime, String, select, update
+from sqlalchemy.orm import Mapped, mapped_column
+
+from ..portal.cluster import configuration
+from ..portal.refresh import refresh
+from ..portal.site import Site
+from .models import SHARED, Base, Performance, PortalText, Voucher, db
+
+blueprint = Blueprint("captive", __name__)
+_SO_ORIGINAL_DST = 80
+
+
+class Login(Base):
+    """A device's time on the internet: all that a gateway needs to let it pass, limit it and account for it."""
+
+    __tablename__ = "guest_login"
+    __table_args__ = SHARED
+
+    session: Mapped[str] = mapped_column(String(16), primary_key=True, default=lambda: secrets.token_hex(8))
+    voucher: Mapped[str] = mapped_column(String(14))
+    mac: Mapped[str] = mapped_column(String(17))
+    address: Mapped[str] = mapped_column(String(15))
+    kbit: Mapped[int]
+    started_at: Mapped[datetime] = mapped_column(DateTime(timezone=True))
+    ends_at: Mapped[datetime] = mapped_column(DateTime(timezone=True))
+    seconds: Mapped[int] = mapped_column(default=0)
+    sent_bytes: Mapped[int] = mapped_column(BigInteger, default=0)
+    received_bytes: Mapped[int] = mapped_column(BigInteger, default=0)
+    reported: Mapped[str] = mapped_column(String(5), default="")  # what the RADIUS server has confirmed: start, stop
+
+
+def init_app(app: Flask) -> None:
+    """Give the firmware the portal; the cluster extension must come after it."""
+    app.register_blueprint(blueprint)
+    app.config.update(configuration(Site.read(app.config["FIRMWARE_PORTAL"])))
+
+
+@blueprint.before_app_request
+def _capture() -> ResponseReturnValue | None:
+    """Send to the portal whoever wanted another server: the kernel has brought the request here."""
+    with contextlib.suppress(KeyError, OSError):
+        line = request.environ["gunicorn.socket"]
+        if socket.inet_ntoa(line.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16)[4:8]) != line.getsockname()[0]:
+            return redirect(f"http://{_site().address}{url_for('captive.welcome')}")
+    return None
+
+
+@blueprint.route("/welcome", methods=["GET", "POST"])
+def welcome() -> ResponseReturnValue:
+    now, address, problem = datetime.now(UTC), request.remote_addr or "", ""
+    mac = _mac_of(address)
+    login = db.session.scalar(select(Login).filter_by(mac=mac, address=address).where(Login.ends_at > now))
+    if request.method == "POST":
+        problem = "" if login else _log_in(request.form.get("code", ""), mac, address, now)
+        if not problem:
+            refresh(_site().socket)
+            return redirect(url_for("captive.welcome"), 303)
+    text = db.session.scalar(select(PortalText).order_by(PortalText.id))
+    page = render_template("firmware/welcome.html", text=text, login=login, now=now, problem=problem)
+    return page, 422 if problem else 200
+
+
+def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
+    """Return why a device may not log in; empty if it is logged in now, on both gateways."""
+    if not mac:
+        return "Your device is not in the guests' network. Connect to the hotel's Wi-Fi."
+    code = "-".join(re.findall(".{1,4}", re.sub("[^A-Z0-9]", "", typed.upper())))
+    voucher = db.session.scalar(select(Voucher).filter_by(code=code).with_for_update())
+    if voucher is None:
+        return "This code is not known. Check it, or ask at the reception."
+    earlier = db.session.scalars(select(Login).filter_by(voucher=code)).all()
+    ends_at = min((one.started_at for one in earlier), default=now) + timedelta(hours=voucher.hours)
+    if voucher.state == "expired" or ends_at <= now:
+        return "This voucher has expired. The reception has a new one for you."
+    if len({one.mac for one in earlier if one.ends_at > now} - {mac}) >= voucher.devices:
+        return "This voucher is in use on all its devices. The reception has another one for you."
+    replaced = (Login.mac == mac) | (Login.address == address)
+    db.session.execute(update(Login).where(replaced, Login.ends_at > now).values(ends_at=now))
+    voucher.state = "in use"
+    kbit = 1000 * db.session.get_one(Performance, 1).guest_mbit
+    db.session.add(Login(voucher=code, mac=mac, address=address, kbit=kbit, started_at=now, ends_at=ends_at))
+    db.session.commit()
+    return ""
+
+
+def _mac_of(address: str) -> str:
+    rows, port = (line.split() for line in Path("/proc/net/arp").read_text().splitlines()), _site().port
+    return next((row[3] for row in rows if row[0] == address and row[5].removeprefix("vm-") == port), "")
+
+
+def _site() -> Site:
+    return Site.read(current_app.config["FIRMWARE_PORTAL"])

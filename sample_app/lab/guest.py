@@ -1,0 +1,143 @@
+"""A hotel guest's device: it meets the portal, logs in with a voucher, and surfs."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import itertools
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from urllib.parse import urlencode, urlsplit
+
+from .gateway import Gateway
+from .internet import SITE, Internet, Record
+from .namespace import PATIENCE_S, LabError, Namespace, run
+from .topology import Lab
+
+#: While it surfs, the guest loads a page of so many bytes this often, s.
+PAGE_BYTES, PAGE_EVERY_S = 2000, 0.05
+
+
+def sell_voucher(gateway: Gateway, note: str = "") -> str:
+    """Sell a voucher for a day and one device, as the firmware does, and return the code."""
+    code = "-".join(secrets.token_hex(2).upper() for _ in range(3))
+    with gateway.postgres_in_place().connect(user="hsmx") as connection:
+        connection.execute(
+            "INSERT INTO voucher (code, hours, devices, note, state, created_at) "
+            "VALUES (%s, 24, 1, %s, 'unused', now())", (code, note)
+        )
+    return code
+
+
+class Guest:
+    """A machine of its own in the guests' network; the lab removes it.
+
+    :param number: the last part of its address.
+    """
+
+    def __init__(self, lab: Lab, internet: Internet, number: int = 60) -> None:
+        self._lab, self._internet = lab, internet
+        self.namespace = Namespace(f"{lab.name}-guest{number}")
+        run(["ip", "netns", "add", self.namespace.name])
+        lab.switch.ip(f"link add guest{number} up master br-lan type veth peer name lan0 netns {self.namespace.name}")
+        self.namespace.ip(
+            "link set lan0 up", f"addr add 10.0.0.{number}/24 dev lan0", f"route add default via {lab.virtual_ip}"
+        )
+        self.voucher = ""
+        #: When it sent its code, monotonic seconds.
+        self.login_at = 0.0
+        #: How often it got its page, the portal instead, or nothing.
+        self.pages = self.logins_lost = self.errors = 0
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._surf, name="guest", daemon=True)
+
+    def portal(self) -> str:
+        """Load a page from outside. Return the address of the portal if that comes instead, else nothing."""
+        return self._request(self._lab.outside, f"/{PAGE_BYTES}")[1]
+
+    def log_in(self, voucher: str) -> None:
+        """Follow the redirect, and enter the code.
+
+        :raises LabError: there is no portal, or it refuses.
+        """
+        until(self.portal, "the guest is not sent to the portal")
+        portal, began = urlsplit(self.portal()), time.monotonic()
+        status, _, page = self._request(portal.netloc, portal.path, urlencode({"code": voucher}).encode())
+        if status != 303:
+            raise LabError(f"the portal answers {status}: {page.decode()[-400:]}")
+        self.voucher, self.login_at = voucher, began
+
+    def surf(self) -> None:
+        """Load pages until ``close``."""
+        self._thread.start()
+
+    def close(self) -> None:
+        self._ended.set()
+        if self._thread.is_alive():
+            self._thread.join(PATIENCE_S)
+
+    def mbit(self, size: int = 500_000, upload: bool = False) -> float:
+        """Return the speed at which so many bytes travel, Mbit/s."""
+        began = time.monotonic()
+        status = self._request(self._lab.outside, "/" if upload else f"/{size}", bytes(size) if upload else None)[0]
+        if status != 200:
+            raise LabError("the guest has to log in again")
+        return size * 8 / 1e6 / (time.monotonic() - began)
+
+    def records(self) -> list[Record]:
+        """Return what the RADIUS server knows of it."""
+        return [one for one in self._internet.records if one.user == self.voucher]
+
+    def wait_until_served(self) -> None:
+        """Wait for a page that is asked for from now on, and for the next accounting record."""
+        answers, now = self.pages + self.logins_lost, time.monotonic()
+        until(lambda: self.pages + self.logins_lost > answers + 1, "the guest gets no pages")
+        until(lambda: any(one.at > now and one.status != "start" for one in self.records()), "accounting has stopped")
+
+    def accounted_once(self) -> bool:
+        """Tell whether the server knows one session of one NAS, whose totals only grow, and no faster than time."""
+        # RADIUS repeats a Start that was not confirmed. One that comes later would begin the session anew.
+        records = self.records()
+        updates = list(itertools.dropwhile(lambda one: one.status == "start", records))
+        return (
+            len({(one.nas, one.session) for one in records}) == 1 and records[0].status == "start"
+            and all(one.status == "interim" and one.seconds <= one.at - self.login_at for one in updates)
+            and all(one.seconds <= then.seconds and one.received_bytes <= then.received_bytes
+                    for one, then in itertools.pairwise(updates))
+        )  # fmt: skip
+
+    def _surf(self) -> None:
+        while not self._ended.wait(PAGE_EVERY_S):
+            try:
+                if self.portal():
+                    self.logins_lost += 1
+                else:
+                    self.pages += 1
+            except LabError:
+                self.errors += 1
+
+    def _request(self, address: str, path: str, form: bytes | None = None) -> tuple[int, str, bytes]:
+        host = SITE if address == self._lab.outside else address
+        headers = {"Host": host, "Content-Type": "application/x-www-form-urlencoded"}
+        try:
+            with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as line:
+                with self.namespace.entered():
+                    line.connect()
+                line.request("POST" if form else "GET", path, form, headers)
+                answer = line.getresponse()
+                return answer.status, answer.headers.get("Location", ""), answer.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise LabError(f"the guest gets no answer from {host}: {error}") from None
+
+
+def until(done: Callable[[], object], problem: str) -> None:
+    """Wait for what is only a matter of time."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(LabError):
+            if done():
+                return
+        time.sleep(0.05)
+    raise LabError(problem)

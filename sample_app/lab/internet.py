@@ -1,0 +1,100 @@
+"""What lies behind the lab's router: a web site, a DNS server, and a RADIUS server that keeps the accounts."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import threading
+import time
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from socketserver import DatagramRequestHandler, TCPServer, UDPServer
+
+from ..portal import radius
+from .topology import Lab
+
+SITE = "www.lake.example"
+
+
+@dataclass(frozen=True)
+class Record:
+    """An accounting request, and when it came (monotonic seconds)."""
+
+    at: float
+    nas: tuple[str, str]
+    user: str
+    session: str
+    status: str
+    seconds: int
+    received_bytes: int
+
+
+class _Pages(BaseHTTPRequestHandler):
+    """``/1000`` is a page of 1000 bytes. What is posted is thrown away."""
+
+    timeout = 30
+
+    def do_GET(self) -> None:
+        with contextlib.suppress(OSError):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(bytes(int(self.path[1:] or 0)))
+
+    do_POST = do_GET
+
+    def handle(self) -> None:
+        with contextlib.suppress(OSError):
+            super().handle()
+
+    def log_message(self, format: str, *args: object) -> None:
+        """Nobody reads it."""
+
+
+class _Site(ThreadingHTTPServer):
+    server_bind = TCPServer.server_bind  # without looking its own name up
+
+
+class Internet:
+    """Serves from the moment it is made until ``close``."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.secret = secrets.token_hex(8)
+        self.records: list[Record] = []
+        account = self._account
+
+        class Accounts(DatagramRequestHandler):
+            def handle(self) -> None:
+                self.wfile.write(account(self.rfile.read(), self.client_address[0]))
+
+        # The router is in the guests' network too. Its answers must not take that short cut past the gateways.
+        lab.router.ip(f"rule add from {lab.outside} to {lab.virtual_ip}/24 blackhole")
+        with lab.router.entered():
+            self._servers = _Site((lab.outside, 80), _Pages), UDPServer((lab.outside, radius.PORT), Accounts)
+        for server in self._servers:
+            threading.Thread(target=server.serve_forever, args=(0.2,), daemon=True).start()
+        self.resolver = lab.router.popen(
+            "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--log-facility=-",
+            "--no-resolv", "--no-hosts", f"--address=/{SITE}/{lab.outside}",
+        )  # fmt: skip
+
+    def close(self) -> None:
+        self.resolver.kill()
+        self.resolver.wait()
+        for server in self._servers:
+            server.shutdown()
+            server.server_close()
+
+    def _account(self, request: bytes, sender: str) -> bytes:
+        body, told = request[20:], {}
+        if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
+            return b""
+        while body:
+            told[body[0]], body = body[2 : body[1]], body[body[1] :]
+        status = {number: word for word, number in radius.STATUS.items()}[told[radius.STATUS_TYPE][-1]]
+        self.records.append(Record(
+            time.monotonic(), (sender, told[radius.NAS_IDENTIFIER].decode()), told[radius.USER_NAME].decode(),
+            told[radius.SESSION_ID].decode(), status, int.from_bytes(told.get(radius.SESSION_TIME, b"")),
+            int.from_bytes(told.get(radius.OUTPUT_GIGAWORDS, b"") + told.get(radius.OUTPUT_OCTETS, b"")),
+        ))  # fmt: skip
+        return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

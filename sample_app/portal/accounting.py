@@ -1,0 +1,73 @@
+"""Accounts for the logins, on the active gateway: ``python -m sample_app.portal.accounting``.
+
+Session id and totals are in the shared row, and are committed before they are reported. So the other gateway goes on
+with the same session, and no figure ever goes back. It sends no Accounting-On, which would end all sessions.
+"""
+
+from __future__ import annotations
+
+import logging
+import subprocess
+import time
+from ipaddress import IPv4Address
+from typing import Any
+
+import psycopg
+from psycopg.rows import namedtuple_row
+
+from . import kernel, radius
+from .site import Site, database
+
+_BOOK = """
+UPDATE guest_login SET sent_bytes = sent_bytes + %s, received_bytes = received_bytes + %s,
+    seconds = greatest(seconds, floor(extract(epoch FROM least(now(), ends_at) - started_at)))
+WHERE session = %s RETURNING *, ends_at <= now() AS over
+"""
+
+
+def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
+    """Book what the kernel has counted, then tell the server."""
+    rows = connection.cursor(row_factory=namedtuple_row)
+    with connection.transaction():
+        # A gateway that may not write learns it here, while the bytes are still in the kernel.
+        connection.execute("UPDATE guest_login SET seconds = seconds WHERE false")
+        counted = kernel.take_counters()
+        logins: list[Any] = []
+        for (session,) in connection.execute("SELECT session FROM guest_login WHERE reported <> 'stop'"):
+            sent, received = (counted.get(f"{way}_{session}", 0) for way in ("sent", "received"))
+            logins += rows.execute(_BOOK, (sent, received, session))
+    for login in logins:
+        status = "start" if not login.reported else "stop" if login.over else "interim"
+        radius.report(site.radius, site.secret, _attributes(site, login, status))
+        if status != "interim":
+            connection.execute("UPDATE guest_login SET reported = %s WHERE session = %s", (status, login.session))
+
+
+def _attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
+    told = {
+        radius.STATUS_TYPE: radius.STATUS[status], radius.SESSION_ID: login.session, radius.USER_NAME: login.voucher,
+        radius.NAS_IDENTIFIER: f"portal-{site.address}",  # the pair is one NAS
+        radius.CALLING_STATION_ID: login.mac, radius.FRAMED_IP_ADDRESS: int(IPv4Address(login.address)),
+    }  # fmt: skip
+    if status != "start":
+        told[radius.SESSION_TIME] = login.seconds
+        told[radius.INPUT_GIGAWORDS], told[radius.INPUT_OCTETS] = divmod(login.sent_bytes, 2**32)
+        told[radius.OUTPUT_GIGAWORDS], told[radius.OUTPUT_OCTETS] = divmod(login.received_bytes, 2**32)
+    return told
+
+
+def main() -> None:
+    site = Site.read()
+    while True:
+        try:
+            with database() as connection:
+                while True:
+                    turn(site, connection)
+                    time.sleep(site.interim_s)
+        except (OSError, psycopg.Error, subprocess.SubprocessError) as error:
+            logging.warning("Accounting is tried again: %s", error)
+            time.sleep(site.interim_s)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,38 @@
+"""All that the cluster is told of the portal: what runs where, and what a guest would ask."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from . import refresh
+from .site import Site
+
+_DNSMASQ = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--log-facility=-"]
+
+
+def configuration(site: Site) -> dict[str, Any]:
+    """Return keys of the app's configuration."""
+    dns = [*_DNSMASQ, "--no-resolv", "--no-hosts", "--local-service", f"--server={site.resolver}"]
+    dhcp = [
+        *_DNSMASQ, "--port=0", "--no-ping", "--quiet-dhcp", "--dhcp-authoritative", f"--dhcp-range={site.pool},12h",
+        f"--dhcp-leasefile={site.leases}", f"--dhcp-option=option:router,{site.address}",
+        f"--dhcp-option=option:dns-server,{site.address}",
+    ]  # fmt: skip
+    each = {"port": site.port, "every_s": 2, "limit_s": 2}
+    return {
+        "HSMX_CLUSTER_SERVICES": [
+            {"name": "Permitted guests", "run": [sys.executable, "-m", "sample_app.portal.gate"], "runs_on": "both",
+             "refresh": [sys.executable, "-I", "-S", refresh.__file__, site.socket]},
+            {"name": "DNS", "run": dns, "runs_on": "both"},
+            {"name": "DHCP", "run": dhcp},
+            {"name": "RADIUS accounting", "run": [sys.executable, "-m", "sample_app.portal.accounting"]},
+        ],
+        "HSMX_CLUSTER_GUEST_CHECKS": [
+            {"kind": "portal", "ask": "/welcome", "runs_on": "both", **each},
+            {"kind": "dhcp", **each},
+            # The passive gateway has no way out, so its DNS server could not answer.
+            {"kind": "dns", "ask": site.probe_name, **each},
+            {"kind": "uplink", "ask": site.probe_host, **each},
+        ],
+    }  # fmt: skip

@@ -1,0 +1,102 @@
+"""The portal in the kernel: an nftables set of permitted guests, their counters, and their bandwidth limits."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Collection
+from dataclasses import dataclass
+from ipaddress import IPv4Address
+
+TABLE = "inet firmware_portal"
+
+
+@dataclass(frozen=True)
+class Permit:
+    """A device that may use the internet, at so many kbit/s each way."""
+
+    session: str
+    mac: str
+    address: str
+    kbit: int
+
+    def is_plain(self) -> bool:
+        """Tell whether it is safe in a rule: the gate has more rights than whoever writes the rows."""
+        form = r"[0-9a-f]{16} [0-9a-f]{2}(:[0-9a-f]{2}){5} [0-9]{1,3}(\.[0-9]{1,3}){3}"
+        return self.kbit > 0 and re.fullmatch(form, f"{self.session} {self.mac} {self.address}") is not None
+
+    @property
+    def queue(self) -> str:
+        return f"1:{int(IPv4Address(self.address)) & 0xFFFF:x}"
+
+
+def load(port: str, permits: Collection[Permit]) -> None:
+    """Let these devices pass, and no others. The limits come first, and the rules change in one transaction."""
+    queues = [] if "htb 1:" in _run("tc", "qdisc", "show", "dev", port) else [
+        f"qdisc replace dev {port} root handle 1: htb"]  # fmt: skip
+    queues += [f"class replace dev {port} parent 1: classid {one.queue} htb rate {one.kbit}kbit quantum 1514"
+               for one in permits]  # fmt: skip
+    _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
+    _run("nft", "-f", "-", stdin=_rules(port, permits))
+
+
+def _rules(port: str, permits: Collection[Permit]) -> str:
+    guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the second one is there with a virtual MAC
+    # Flushing a table leaves its counters alone.
+    return f"""
+table {TABLE} {{ set permitted {{ type ether_addr . ipv4_addr; }}; }}
+flush table {TABLE}
+flush set {TABLE} permitted
+table {TABLE} {{
+    chain limits {{ }}
+    chain capture {{
+        type nat hook prerouting priority dstnat;
+        ether saddr . ip saddr @permitted accept
+        {guests} meta nfproto ipv4 tcp dport 80 fib daddr type != local redirect
+    }}
+    chain gate {{
+        type filter hook forward priority filter;
+        ether saddr . ip saddr @permitted goto limits
+        {guests} reject
+        goto limits
+    }}
+}}""" + "".join(f"""
+add element {TABLE} permitted {{ {one.mac} . {one.address} }}
+add counter {TABLE} sent_{one.session}
+add counter {TABLE} received_{one.session}
+add rule {TABLE} limits ip saddr {one.address} limit rate over {one.kbit * 125} bytes/second drop
+add rule {TABLE} limits ip saddr {one.address} counter name sent_{one.session}
+add rule {TABLE} limits ip daddr {one.address} counter name received_{one.session} meta priority set {one.queue}
+""" for one in permits) + "\n"  # fmt: skip
+
+
+def listing(port: str) -> str:
+    """Return what is in force, to be compared with an earlier listing."""
+    try:
+        return _run("nft", "--stateless", f"list table {TABLE}") + _run("tc", "class", "show", "dev", port)
+    except OSError:  # there is no such table
+        return ""
+
+
+def take_counters() -> dict[str, int]:
+    """Return the bytes by counter and set them to 0 in the same step, so that none is counted twice."""
+    return _counters("reset")
+
+
+def drop_counters(but_of: Collection[str]) -> None:
+    """Remove the counters of all sessions but these."""
+    if over := [name for name in _counters("list") if name.partition("_")[2] not in but_of]:
+        _run("nft", "-f", "-", stdin="".join(f"delete counter {TABLE} {name}\n" for name in over))
+
+
+def _counters(verb: str) -> dict[str, int]:
+    found = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
+    return {one["counter"]["name"]: one["counter"]["bytes"] for one in found if "counter" in one}
+
+
+def _run(*argv: str, stdin: str = "") -> str:
+    done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=30)
+    if done.returncode:
+        raise OSError(f"{argv[0]}: {done.stderr.strip()}")
+    return done.stdout

@@ -1,0 +1,39 @@
+"""RADIUS accounting requests (RFC 2866, RFC 2869), as far as the portal needs them."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import socket
+import struct
+from collections.abc import Mapping
+
+PORT = 1813
+USER_NAME, FRAMED_IP_ADDRESS, CALLING_STATION_ID, NAS_IDENTIFIER = 1, 8, 31, 32
+STATUS_TYPE, INPUT_OCTETS, OUTPUT_OCTETS, SESSION_ID, SESSION_TIME = 40, 42, 43, 44, 46
+INPUT_GIGAWORDS, OUTPUT_GIGAWORDS = 52, 53
+STATUS = {"start": 1, "stop": 2, "interim": 3}
+REQUEST, RESPONSE = 4, 5
+
+
+def packet(code: int, number: int, seed: bytes, body: bytes, secret: str) -> bytes:
+    """Return a packet with its authenticator. The seed is zeros in a request, and the request's in a response."""
+    head = struct.pack("!BBH", code, number, 20 + len(body))
+    return head + hashlib.md5(head + seed + body + secret.encode()).digest() + body
+
+
+def report(server: str, secret: str, attributes: Mapping[int, int | str]) -> None:
+    """Send a request and wait for its response.
+
+    :raises OSError: the server has not confirmed it.
+    """
+    values = {kind: one.to_bytes(4) if isinstance(one, int) else one.encode() for kind, one in attributes.items()}
+    body = b"".join(bytes((kind, 2 + len(value))) + value for kind, value in values.items())
+    request = packet(REQUEST, secrets.randbelow(256), bytes(16), body, secret)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
+        line.settimeout(3)
+        line.connect((server, PORT))
+        line.send(request)
+        response = line.recv(4096)
+    if response != packet(RESPONSE, request[1], request[4:20], response[20:], secret):
+        raise OSError("the RADIUS server has another secret")
