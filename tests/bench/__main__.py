@@ -9,12 +9,12 @@ from pathlib import Path
 
 from tests.simulation.source import digest
 
-from . import chaos, data, failover, files, fuzz, network, simulation
+from . import chaos, data, failover, files, fuzz, guests, network, simulation
 from .results import Results
 
 BENCHES = {
     "failover": failover, "data": data, "network": network, "files": files, "simulation": simulation, "chaos": chaos,
-    "fuzz": fuzz,
+    "fuzz": fuzz, "guests": guests,
 }  # fmt: skip
 
 

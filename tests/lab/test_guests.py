@@ -1,0 +1,156 @@
+"""The sample's portal and the guest checks on a real pair. The tour shows the plain case; these are the others."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from sample_app.lab import Gateway, Lab, LabError, wait_for_roles
+from sample_app.lab.guest import Guest, sell_voucher
+from sample_app.machines import Machines
+from sample_app.tour import UNLIMITED_MBIT
+from tests.bench.guests import hotel_with_portal, move, wrong
+
+from .hotel import connect, needs_postgres, wait_until
+
+pytestmark = [pytest.mark.thorough, needs_postgres]
+#: Longer than a fault takes to move the role after its alarm, s.
+WATCH_S = 15
+
+
+@pytest.fixture(scope="module")
+def machines() -> Iterator[Machines]:
+    with hotel_with_portal() as machines:
+        yield machines
+
+
+@pytest.fixture
+def lab(machines: Machines) -> Lab:
+    """The pair, when each gateway finds that guests are served."""
+    active = wait_for_roles(machines.lab)
+    passive = machines.lab.other(active)
+    wait_until(lambda: served(active) == ["good"] * 4 and served(passive) == ["good"] * 3 + ["unknown"])
+    return machines.lab
+
+
+def served(gateway: Gateway) -> list[str]:
+    return [one["served"]["state"] for one in gateway.call("status")["services"]["guest_checks"]]
+
+
+def wait_for_alarm(gateway: Gateway, *words: str) -> None:
+    def said() -> list[str]:
+        return [f"{one['text']} {one['remedy']}" for one in gateway.call("status")["alarms"]]
+
+    wait_until(lambda: any(all(word in one for word in words) for one in said()), lambda: str(said()))
+
+
+def stays(active: Gateway) -> None:
+    term = active.call("status")["node"]["term"]
+    time.sleep(WATCH_S)
+    assert active.role() == "active" and active.call("status")["node"]["term"] == term
+
+
+def by_hand(lab: Lab) -> None:
+    """Fail over on request, after which a move for health does not wait."""
+    wait_for_roles(lab).call("failover")
+
+
+@contextlib.contextmanager
+def dropping(gateway: Gateway, what: str) -> Iterator[None]:
+    rules = f"table inet fault {{ chain input {{ type filter hook input priority 0; {what} drop; }}; }}"
+    gateway.namespace.run("nft", rules)
+    try:
+        yield
+    finally:
+        gateway.namespace.run("nft", "delete table inet fault")
+
+
+def test_a_login_of_the_last_moment_holds(lab: Lab, machines: Machines) -> None:
+    assert not wrong(move(machines, "request", 101))
+
+
+def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machines) -> None:
+    assert machines.internet is not None
+    active = wait_for_roles(lab)
+    first, second = (Guest(lab, machines.internet, number) for number in (102, 103))
+    with pytest.raises(LabError, match="not known"):
+        first.log_in("\0 ü'")
+    first.log_in((code := sell_voucher(active)).lower().replace("-", " "))
+    assert not first.portal()
+    with pytest.raises(LabError, match="all its devices"):
+        second.log_in(code)
+    with connect(active) as connection:
+        connection.execute("UPDATE guest_login SET ends_at = now() WHERE voucher = %s", (code,))
+    first.voucher = code
+    wait_until(lambda: "stop" in [one.status for one in first.records()])
+    wait_until(lambda: "10.0.0.102" not in active.namespace.run("nft", "list ruleset"))
+    assert first.portal()
+
+
+def test_what_is_taken_from_the_kernel_comes_back(lab: Lab, machines: Machines) -> None:
+    kernel = wait_for_roles(lab).namespace
+    kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
+    kernel.run("nft", "delete table inet firmware_portal")
+    wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list ruleset"))
+    assert machines.guest is not None and machines.guest.mbit() < UNLIMITED_MBIT
+
+
+def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    with dropping(lab.other(active), 'iifname "lan0"'):
+        wait_until(lambda: served(lab.other(active)) == ["unknown"] * 4)
+        stays(active)
+    assert "alarm_guests_" not in str(active.call("events"))
+
+
+def test_a_dead_provider_moves_nothing(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    lab.router.ip(f"addr del {lab.outside}/32 dev lo")
+    try:
+        wait_for_alarm(active, "uplink on lan0", "upstream of both")
+        wait_for_alarm(active, "DNS on lan0", "upstream of both")
+        stays(active)
+    finally:
+        lab.router.ip(f"addr add {lab.outside}/32 dev lo")
+
+
+def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    active.namespace.sysctl({"net/ipv4/ip_forward": 0})
+    wait_for_roles(lab, lab.other(active))
+    active.namespace.sysctl({"net/ipv4/ip_forward": 1})
+    assert "does not forward" in str(active.call("events"))
+    by_hand(lab)
+
+
+def test_a_firewall_that_only_guests_meet_is_found_by_the_passive_gateway(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    with dropping(active, 'iifname "lan0" udp dport 53'):
+        wait_for_roles(lab, lab.other(active))
+    assert "the check DNS on lan0 fails" in str(active.call("events"))
+    by_hand(lab)
+
+
+def test_a_portal_that_hangs_hands_over(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    assert active.web is not None
+    os.killpg(active.web.pid, signal.SIGSTOP)
+    try:
+        wait_for_alarm(active, "could not serve guests after a fail-over")
+    finally:
+        os.killpg(active.web.pid, signal.SIGCONT)
+    by_hand(lab)
+
+
+def test_dhcp_that_fails_on_both_is_tried_once(lab: Lab, machines: Machines) -> None:
+    second = lab.other(wait_for_roles(lab))
+    with dropping(lab.a, "udp dport 67"), dropping(lab.b, "udp dport 67"):
+        wait_for_alarm(second, "offers no address", "failed this check too")
+        stays(second)
+        assert not second.call("status")["node"]["health"]
+    assert machines.guest is not None and not machines.guest.logins_lost and machines.guest.accounted_once()
