@@ -124,7 +124,6 @@ class Config:
     passive_internet: str
     services: tuple[Service, ...]
     hooks: tuple[Hook, ...]
-    guest_checks: tuple[GuestCheck, ...]
     url_prefix: str
     base_template: str
     network_settings_url: str
@@ -139,6 +138,7 @@ class Config:
     https: str
     arbiter: Arbiter | None
     log_level: str
+    guest_checks: tuple[GuestCheck, ...] = ()
 
     @classmethod
     def load(

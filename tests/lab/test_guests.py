@@ -152,5 +152,5 @@ def test_dhcp_that_fails_on_both_is_tried_once(lab: Lab, machines: Machines) -> 
     with dropping(lab.a, "udp dport 67"), dropping(lab.b, "udp dport 67"):
         wait_for_alarm(second, "offers no address", "failed this check too")
         stays(second)
-        assert not second.call("status")["node"]["health"]
+        assert [one["moves"] for one in second.call("status")["node"]["health"]] == [False]
     assert machines.guest is not None and not machines.guest.logins_lost and machines.guest.accounted_once()

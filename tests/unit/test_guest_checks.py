@@ -56,8 +56,9 @@ class Gateway:
 
 
 class Pair:
-    def __init__(self) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.moves = 0.0, 0
+        monkeypatch.setattr(guest_watch, "boot_time_s", lambda: self.now)
         self.active, self.passive = Gateway(self), Gateway(self)
 
     def moves_after(self, seconds: int) -> int:
@@ -70,9 +71,7 @@ class Pair:
 
 @pytest.fixture
 def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
-    pair = Pair()
-    monkeypatch.setattr(guest_watch, "boot_time_s", lambda: pair.now)
-    return pair
+    return Pair(monkeypatch)
 
 
 @pytest.mark.parametrize(("here", "there", "moves", "said"), [
@@ -91,6 +90,11 @@ def test_a_common_fault_may_come_and_go_on_one_gateway_first(pair: Pair) -> None
     for gateway in (pair.active, pair.passive, pair.passive, pair.active):
         gateway.broken ^= {"portal"}
         assert pair.moves_after(10) == 0
+
+
+def test_what_the_passive_gateway_missed_while_the_agent_restarted_is_no_alarm(pair: Pair) -> None:
+    pair.active.closed = {"dhcp"}
+    assert pair.moves_after(9) == 0 and not list(pair.active.watch.alarms())
 
 
 def test_two_different_faults_are_not_traded_to_and_fro(pair: Pair) -> None:

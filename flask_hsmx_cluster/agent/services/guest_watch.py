@@ -18,6 +18,8 @@ from ..heartbeat.status import Showing
 from ..peer.exchange import Exchange
 from .setup import checks_that_move, stated_by
 
+#: Findings are judged this often while something fails, and while all is well, s.
+LOOK_EVERY_S, IDLE_EVERY_S = 1.0, 5.0
 #: The passive gateway is asked this often while all is well, s; else at each look.
 ASK_EVERY_S = 10.0
 ASK_TIMEOUT_S = 2.0
@@ -78,29 +80,34 @@ class GuestWatch:
         self._checks = {one.name: one for one in stated_by(cluster).guest_checks}
         self._numbers = checks_that_move(cluster)
         self._theirs: Rows = {}
-        self._ask_at = 0.0
+        self._ask_at = boot_time_s() + ASK_EVERY_S  # it has missed the services while this agent restarted
         self._worth_since: dict[str, float] = {}  #: since when a fail-over promises to mend a check
-        self._reported: set[str] = set()
+        self._moving: set[str] = set()
+        self._reported: set[str] = set()  #: what the decision core has ever been told of
         self._failed: dict[str, float] = {}  #: what failed here in the active role, and when guests last suffered
         self._standby_bad: set[str] = set()
         exchange.handle("guest_checks", lambda _sender, told: self._answer(told.get("failing") is True))
 
+    def every_s(self) -> float:
+        """Return the time until the next look."""
+        troubled = self._failed or any(row["served"]["problem"] for row in self._shown())
+        return LOOK_EVERY_S if troubled else IDLE_EVERY_S
+
     def look(self) -> str:
         """Compare both gateways' findings, and tell the decision core what is worth a fail-over."""
         now, mine = boot_time_s(), self._rows(active=True)
-        troubled = any(row["served"]["problem"] for rows in (mine, self._theirs) for row in rows.values())
         if not mine:
-            self._theirs = {}
-        elif troubled or now >= self._ask_at:
-            self._theirs, self._ask_at = self._ask(bool(faults(mine, self._theirs))), now + ASK_EVERY_S
+            self._theirs, self._ask_at = {}, now + ASK_EVERY_S
+        elif (failing := bool(faults(mine, self._theirs))) or now >= self._ask_at:
+            self._theirs, self._ask_at = self._ask(failing), now + ASK_EVERY_S
         found = faults(mine, self._theirs)
         self._remember(mine, found, now)
         self._worth_since = {name: self._worth_since.get(name, now) for name in found
                              if not why_stay(self._checks[name], found, self._theirs)}  # fmt: skip
-        moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
-        self._reported |= moving
+        self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
+        self._reported |= self._moving
         for name in self._reported:
-            self._cluster.hot.report_health(Cause(CauseKind.SERVICE, self._numbers.index(name)), name in moving)
+            self._cluster.hot.report_health(Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving)
         return f"{len(found)} of {len(self._checks)} fail"
 
     def status(self) -> list[dict[str, Any]]:
@@ -108,13 +115,18 @@ class GuestWatch:
         found = faults(self._rows(active=True), self._theirs)
         return [{**row, "served": found.get(row["name"], row["served"])} for row in self._shown()]
 
+    def health(self) -> list[dict[str, Any]]:
+        """Return the faults that the decision core is not told of: the gateway is not healthy, though nothing moves."""
+        return [{"key": f"guests_{name}", "text": f"the check {name} fails", "moves": False}
+                for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
+
     def alarms(self) -> Iterator[Showing]:
         theirs = self._theirs
         found = faults(self._rows(active=True), theirs)
         for name, fault in found.items():
             check = self._checks[name]
             why = why_stay(check, found, theirs)
-            then = f"There is no fail-over: {why}." if why else "The other gateway takes over if this lasts and it is fit to."
+            then = f"There is no fail-over: {why}." if why else "A fail-over is tried if this lasts."
             yield Showing(f"guests_{name}", "critical", f"Guests are not served ({name}): {fault['problem']}",
                           f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
         for name, row in self._rows(active=False).items():

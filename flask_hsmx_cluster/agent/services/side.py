@@ -63,7 +63,7 @@ class ServicesSide:
         return {
             "services: set-up": (lambda: self.every(SET_UP_EVERY_S), self.set_up),
             "services: look": (lambda: self.every(LOOK_EVERY_S), self.look),
-            **({"services: guests": (lambda: self.every(LOOK_EVERY_S), self._guests.look)} if self._guests else {}),
+            **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
         }
 
     def every(self, period_s: float) -> float:
@@ -193,6 +193,10 @@ class ServicesSide:
             "conntrack": {"state": "absent"} if self._conntrack_absent else self.shown("conntrack"),
             "passive_internet": self.shown("passive_internet"),
         }
+
+    def health(self) -> list[dict[str, Any]]:
+        """Return ill health that moves no role, as the verb ``status`` shows it."""
+        return self._guests.health() if self._guests else []
 
     def shown(self, participant: str) -> dict[str, Any]:
         """Return what a participant showed last; empty if nothing yet."""
