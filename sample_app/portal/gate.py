@@ -30,8 +30,8 @@ class Gate:
         self._port = port
         self._connection: psycopg.Connection[Any] | None = None
         self._rows: set[tuple[Any, ...]] | None = None
-        self._listing, self._compare_at = kernel.listing(port), 0.0
-        if not self._listing:
+        self._listing, self._compare_at = "", 0.0
+        if not kernel.listing(port):
             self._load(set())  # closed until the logins are known
 
     def refresh(self) -> bool:
@@ -42,17 +42,21 @@ class Gate:
         return rows is not None
 
     def repair(self) -> None:
-        """Put back what somebody else has removed, for example by reloading the firewall."""
-        if self._rows is not None and time.monotonic() >= self._compare_at:
+        """Put back what somebody else has removed, and tidy up after a load. No address waits for this."""
+        if self._rows is None:
+            return
+        if self._listing and time.monotonic() >= self._compare_at:
             self._compare_at = time.monotonic() + COMPARE_EVERY_S
             if kernel.listing(self._port) != self._listing:
                 self._load(self._rows)
+        if not self._listing:
+            kernel.drop_counters(but_of={row[0] for row in self._rows})
+            self._listing = kernel.listing(self._port)
 
     def _load(self, rows: set[tuple[Any, ...]]) -> None:
         permits = [kernel.Permit(*row) for *row, valid in rows if valid]
         kernel.load(self._port, [one for one in permits if one.is_plain()])
-        kernel.drop_counters(but_of={row[0] for row in rows})
-        self._rows, self._listing = rows, kernel.listing(self._port)
+        self._rows, self._listing = rows, ""
 
     def _read(self) -> set[tuple[Any, ...]] | None:
         for last in (False, True):  # a change of role may have ended the connection
@@ -76,6 +80,7 @@ def main() -> None:
         gate = Gate(site.port)
         gate.refresh()
         while True:
+            gate.repair()
             try:
                 asker, _ = listener.accept()
             except TimeoutError:
@@ -83,7 +88,6 @@ def main() -> None:
             else:
                 with asker, contextlib.suppress(ConnectionError):
                     asker.send(b"1" if gate.refresh() else b"0")
-            gate.repair()
 
 
 if __name__ == "__main__":

@@ -55,6 +55,11 @@ table {TABLE} {{
         ether saddr . ip saddr @permitted accept
         {guests} meta nfproto ipv4 tcp dport 80 fib daddr type != local redirect
     }}
+    chain patience {{
+        # A gateway that has just handed over has no way out. A guest that is told so gives up; else it tries again.
+        type filter hook output priority filter;
+        icmp type destination-unreachable icmp code net-unreachable drop
+    }}
     chain gate {{
         type filter hook forward priority filter;
         ether saddr . ip saddr @permitted goto limits

@@ -21,8 +21,8 @@ from .results import Results
 
 _HOW = ("request", "poweroff")
 #: What must not happen.
-_WRONG = ("logins_lost", "limits_lost", "accounted_wrongly", "strangers_let_in")
-_EACH = {**dict.fromkeys((*_WRONG, "pages_failed"), "count"), "download": "Mbit/s", "upload": "Mbit/s",
+_WRONG = ("logins_lost", "limits_lost", "accounted_wrongly", "strangers_let_in", "pages_failed")
+_EACH = {**dict.fromkeys(_WRONG, "count"), "download": "Mbit/s", "upload": "Mbit/s",
          "unaccounted": "s", "outage": "ms"}  # fmt: skip
 UNITS = {f"{case}_{how}": unit for how in _HOW for case, unit in _EACH.items()}
 #: The addresses of those who log in at the last moment.
