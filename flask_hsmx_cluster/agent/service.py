@@ -114,6 +114,8 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._revisions = RevisionExchange(self._cluster, self._exchange, check_data)
         self._desk = DataDesk(self._cluster, self._exchange, link, self._data.seen) if link and self._data else None
         self._services = ServicesSide(self._cluster, *services, hot.listen_to_children) if services else None
+        if self._services:
+            self._services.watch_guests(self._exchange)
         self._pppoe = PPPoESide(self._cluster, self._exchange, self._services) if self._services else None
         self._conntrack = ConntrackSide(self._cluster, self._exchange, self._services.shown) if self._services else None
         self._notifier = Notifier(self._cluster, self._exchange, self.situation)
@@ -288,6 +290,8 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         if not_in_force is not None:
             self._say_not_in_force(snapshot, not_in_force)
         self._say_unfit(snapshot)
+        if self._services:
+            snapshot["node"]["health"] += self._services.health()
         counters = snapshot["counters"]
         for refusal, count in self._exchange.refused.items():
             counters[f"peer_refused_{refusal.value}"] = count
