@@ -74,7 +74,8 @@ class Tracker:
             if self._ended:
                 return False
             changes = self._watch.take().get(self._tree.name, Changes())
-            whole = changes.whole or now - self._read_at > READ_EVERY_S
+            appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # nothing was there to be watched
+            whole = changes.whole or appeared or now - self._read_at > READ_EVERY_S
             changed = self._update(changes, now)
             if changed:
                 self.summary = self._summarised()

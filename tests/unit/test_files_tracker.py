@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -109,3 +110,12 @@ def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
         if seen.may_pull("a", now):
             pulled.append(now)
     assert pulled == [300, 600] and seen.may_pull("a", 703)
+
+
+def test_a_directory_that_is_made_anew_is_followed_at_once(tree: Followed) -> None:
+    shutil.rmtree(tree.root)
+    assert tree.said() == [None] and tree.said() == []
+    tree.root.mkdir()
+    assert tree.said() == [None]
+    (tree.root / "leases").write_text("new")
+    assert tree.said() == [LEASES]
