@@ -68,6 +68,11 @@ def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0
     return Plan(files, size, deletions, deleted_files, tuple(examples), replaced, tuple(coming))
 
 
+def without(copied: Container[str], lines: Iterable[str]) -> list[str]:
+    """Return the lines of a dry run, less those that would copy some files once more."""
+    return [one[0] for one in map(_DONE.fullmatch, lines) if one and (one[1] == "del." or one[3] not in copied)]
+
+
 def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
     """Return whether an operator is to be asked before files are deleted.
 

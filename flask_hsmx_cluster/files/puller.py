@@ -13,6 +13,7 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -33,7 +34,7 @@ _OWN_FAULT = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
 #: More changed paths than this are not remembered while they wait: the whole tree is looked at.
 PATHS_MOST = 2000
-#: So many trees are pulled at the same time: a long pass holds up no other tree. The other gateway lets 8 in.
+#: So many trees are pulled at the same time, each over two connections at most. The other gateway lets 8 in.
 PASSES_AT_ONCE = 4
 #: What rsync says of a file that was cut while it was read, and its summary. That write is told, too.
 _CUT = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
@@ -257,9 +258,10 @@ class Puller:
         here, former = self._here(tree.name), self.results.get(tree.name)  # first: reading a tree writes its rules
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
+        lines, named = self._dry_run(dry, tree, source, result)
         since = boot_time_s() - plans.DELETIONS_WITHIN_S
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
-        plan = plans.planned(self._lines(dry), lambda name: _length(os.path.join(tree.path, name)), new)
+        plan = plans.planned(plans.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
         if not plans.has_room(plan.size, _free(tree.path)):
             raise ClusterError(f"There is no room for {plan.size:,} bytes of {tree.name}.", "Make room on the disk.")
         with self._lock:
@@ -302,6 +304,34 @@ class Puller:
                     self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
                 else:  # that was somebody's will
                     self._deleted.pop(tree.name, None)
+
+    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: Result) -> tuple[list[str], set[str]]:
+        """Return what a dry run says, and the named files that were pulled meanwhile: they do not wait for it."""
+        if tree.name in self._fresh:  # what they replace is to be kept aside
+            return list(self._lines(dry)), set()
+        key, named = (tree.name, False), set[str]()
+        with ThreadPoolExecutor(1, "dry run") as beside:
+            lines = beside.submit(lambda: list(self._lines(dry)))
+            lines.add_done_callback(lambda _: self._wake())
+            while not lines.done():
+                with self._lock:
+                    self._lock.wait_for(lambda: lines.done() or key in self._wanted)
+                    if tree.name in self._fresh:  # this gateway was active meanwhile
+                        raise Stopped("ended")
+                    paths = self._wanted.pop(key, None)
+                if paths:
+                    try:
+                        self._some(tree, source, paths, result)
+                    except NoWay:  # they go the next way
+                        self.want(self._sources, {tree.name: sorted(paths)})
+                        raise
+                    named |= paths
+                    self._ended(tree.name)
+        return lines.result(), named
+
+    def _wake(self) -> None:
+        with self._lock:
+            self._lock.notify_all()
 
     def _deleted_lately(self, name: str) -> int:
         since = boot_time_s() - plans.DELETIONS_WITHIN_S

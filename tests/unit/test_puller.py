@@ -8,6 +8,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,6 +20,8 @@ from flask_hsmx_cluster.files.places import ASIDES_MOST, Places
 from flask_hsmx_cluster.files.puller import Puller, Result
 from flask_hsmx_cluster.files.rsync import Source, serve_text
 from flask_hsmx_cluster.files.ssh import serve_command
+
+from ..waiting import within
 
 RSYNC = shutil.which("rsync") or ""
 pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
@@ -252,3 +255,28 @@ def test_a_pass_that_a_take_over_ends_is_no_fault(gateway: Gateway, monkeypatch:
     (gateway.there / "leases").write_text("x")
     monkeypatch.setattr(gateway.puller, "_prepare", lambda _tree: gateway.puller.stop())
     assert not gateway.pull().error and not (gateway.here / "leases").exists()
+
+
+def test_a_write_does_not_wait_while_its_tree_is_compared(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway.pull()
+    real, compared, go_on = gateway.puller._lines, threading.Event(), threading.Event()
+    commands: list[list[str]] = []
+
+    def slow(argv: list[str], *more: Any) -> Iterator[str]:
+        commands.append(argv)
+        yield from real(argv, *more)
+        if "--dry-run" in argv:
+            compared.set()
+            go_on.wait(120)
+
+    monkeypatch.setattr(gateway.puller, "_lines", slow)
+    (gateway.there / "leases").write_text("new")
+    gateway.puller.want([gateway.source], {NAME: None})
+    try:
+        assert compared.wait(60)
+        gateway.pull("leases")
+        assert (gateway.here / "leases").read_text() == "new"
+    finally:
+        go_on.set()
+    assert within(5, lambda: not gateway.puller.busy)
+    assert len(commands) == 2 and not gateway.puller.results[NAME].error
