@@ -23,6 +23,6 @@ def participants(situation: Situation) -> list[Participant]:
     """Return all of them, in the order in which they become active; a hand-over is the other way round."""
     runner = Runner()
     return [
-        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(), FirmwareServices(),
+        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(situation), FirmwareServices(),
         Hooks(situation, runner), Checks(runner), GuestChecks(),
     ]  # fmt: skip

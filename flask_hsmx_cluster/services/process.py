@@ -51,6 +51,7 @@ class Process:
         """Serve both lines until the agent has closed the prompt one; :meth:`end` is due then."""
         threading.Thread(target=self._serve_patient, name="patient", daemon=True).start()
         threading.Thread(target=self._watch, name="watch", daemon=True).start()
+        turn = None
         while (message := self._prompt.read()) is not None:
             # When the agent sent it counts, not when this process came to read it.
             self._heard_at = max(self._heard_at, message["at"])
@@ -58,6 +59,8 @@ class Process:
                 told = message["arguments"]
                 self._situation.reason, self._situation.term = told["reason"], told["term"]
                 self._situation.released = told["released"]
+                if told["turn"] != turn:  # each sign of life repeats it
+                    turn, self._situation.at = told["turn"], message["at"]
                 self._conductor.want(Stage(told["stage"]), told["turn"])
 
     def _watch(self) -> None:

@@ -12,8 +12,10 @@ class Situation:
     :param reason: why the role changes, in words.
     :param term: number of the reign that begins or ends.
     :param released: no other gateway can still run what belongs to the active one only.
+    :param at: when the agent first said so, boot time in s.
     """
 
     reason: str = ""
     term: int = 0
     released: bool = False
+    at: float = 0.0

@@ -17,6 +17,7 @@ from flask_hsmx_cluster.files.declare import STEPS_SOCKET, Files, Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.process import Process
 from flask_hsmx_cluster.services import files as participant
+from flask_hsmx_cluster.services.situation import Situation
 
 from ..waiting import within
 
@@ -53,7 +54,7 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     for module, limit in ((processes, "LAST_WRITES_S"), (processes, "OF_LATE_S"), (participant, "WAITED_S")):
         monkeypatch.setattr(module, limit, 600.0)
     state, root, nobody = tmp_path_factory.mktemp("state"), tmp_path_factory.mktemp("leases"), cast(Line, Nobody())
-    process, files = Process(nobody, nobody), participant.DeclaredFiles()
+    process, files = Process(nobody, nobody), participant.DeclaredFiles(Situation(at=float("inf")))
     process._configure(
         Files((Tree("leases", str(root)),)).to_json(), str(state), "active", "ssh", [],
         {"key": "", "host_key": "", "secret": "", "addresses": []},
@@ -70,6 +71,15 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     process._look({"leases": tracker.summary.digest})
     assert within(5, lambda: not hand_over.is_alive())
     tracker.end()
+
+
+@pytest.mark.parametrize(("used_s", "waited_s"), [(0.0, 0.45), (0.5, 0.25), (0.9, 0.0)])
+def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float) -> None:
+    files, limits = participant.DeclaredFiles(Situation(at=100.0)), list[float]()
+    monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
+    monkeypatch.setattr(files, "_step", lambda _step, limit_s: limits.append(limit_s))
+    files.before_passive()
+    assert limits == [waited_s]
 
 
 def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:
