@@ -19,7 +19,7 @@ def configuration(site: Site) -> dict[str, Any]:
         f"--dhcp-leasefile={site.leases}", f"--dhcp-option=option:router,{site.address}",
         f"--dhcp-option=option:dns-server,{site.address}",
     ]  # fmt: skip
-    each = {"port": site.port, "every_s": 2, "limit_s": 2}
+    each = {"port": site.port, "every_s": 2}
     return {
         "HSMX_CLUSTER_SERVICES": [
             {"name": "Permitted guests", "run": [sys.executable, "-m", "sample_app.portal.gate"], "runs_on": "both",
