@@ -89,6 +89,7 @@ def said(answer: str | bytes) -> str:
 def tls(fingerprint: str) -> ssl.SSLContext:
     """Return what TLS is to believe: the system's authorities, or the one certificate that is checked afterwards."""
     context = ssl.create_default_context()
+    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets none
     if fingerprint:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
