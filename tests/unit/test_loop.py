@@ -17,6 +17,7 @@ from flask_hsmx_cluster.agent.heartbeat import loop as loop_module
 from flask_hsmx_cluster.agent.heartbeat import plan
 from flask_hsmx_cluster.agent.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.agent.heartbeat.reign import ReignMemory
+from flask_hsmx_cluster.agent.heartbeat.session import Session
 from flask_hsmx_cluster.agent.heartbeat.start import stock_terms
 from flask_hsmx_cluster.agent.store_file import StoreError
 from flask_hsmx_cluster.decision.events import Announce, HandoverEnded, Renew
@@ -81,8 +82,9 @@ def test_a_change_does_not_bring_addresses_that_still_wait(loop: HeartbeatLoop, 
     lease = SimpleNamespace(addresses=[], routes=[])
     core = SimpleNamespace(role=Role.ACTIVE, renewed_at=renewed_at, term="its term")
     new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_reign=done.append)
+    new.holds, new.reconcile = lambda: Session.holds(new), lambda: done.append("reconciled")
     loop._carry_over(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
-    assert done == ([] if renewed_at is None else ["its term", Renew(), Announce()])
+    assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
 
 def test_settings_that_cannot_be_applied_again_are_tried_until_they_can_and_told_once(

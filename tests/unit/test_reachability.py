@@ -112,6 +112,13 @@ def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
     assert gateway.core.health.causes == ({Cause(CauseKind.UNREACHABLE)} if said else set())
 
 
+def test_a_second_port_in_the_same_network_moves_nothing(gateway):
+    gateway.be(Role.ACTIVE)
+    gateway.session.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
+    gateway.route = lambda guest: KernelRoute(3)
+    assert "another port" in gateway.tick(2) and not gateway.core.health.causes
+
+
 def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
     gateway.be(Role.ACTIVE, mute=True)
     assert gateway.tick(1).startswith("A shared address on lan0 answers ARP, but")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_interface
 from itertools import islice
 from typing import NamedTuple
 
@@ -117,7 +117,10 @@ class Routing:
             if not found.local:
                 does = "sends them to another port" if found.device else "discards them"
                 text = f"Answers to {address.network} do not leave by {address.port}: a route or a routing rule {does}."
-                fault = fault or Fault(address.port, text, _how_to_find(guest))
+                # A second port with an own address in this network may be on the same switch.
+                beside = (ip_interface(str(own)) for own in session.reconciler.own if own.device == found.device)
+                certain = all(own.network != address.network for own in beside)
+                fault = fault or Fault(address.port, text, _how_to_find(guest), certain)
         return fault
 
     def _shared_route(self, route: SharedRoute, session: Session) -> Fault | None:
