@@ -238,6 +238,9 @@ class Active:
     def watch_health(self) -> None:
         """Move if another one is healthier; causes from which the active gateway no longer suffers count again."""
         core = self.core
+        if not core.health.causes and not core.brake.in_vain:
+            self._worse_since = None
+            return
         if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
             core.health.forget((REFUSED.kind,))  # the kernel may be asked again
         if core.role is Role.ACTIVE:
@@ -270,6 +273,9 @@ class Active:
     def _worse(self) -> bool:
         """Return whether the other gateway is healthier, and not only because it has asked earlier or later."""
         core = self.core
+        if not core.health.causes:  # nearly always, and it is asked with each message
+            self._worse_since = None
+            return False
         asked = {Cause(CauseKind.NO_REFERENCE)}
         blocked = core.brake.blocked(core.now) - core.lan.heard_there_only()
         restarting = core.health.restarting(core.now)

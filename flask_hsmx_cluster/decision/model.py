@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from .expiry import grace_s
 
@@ -104,8 +104,7 @@ WEIGHTS = {
 }
 
 
-@dataclass(frozen=True, order=True)
-class Cause:
+class Cause(NamedTuple):
     """One reason for ill health; ``port`` is the index of the virtual-IP port, or check, concerned, or 0."""
 
     kind: CauseKind

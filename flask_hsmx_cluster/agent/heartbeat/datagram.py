@@ -18,6 +18,7 @@ from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import lru_cache
+from typing import NamedTuple
 
 from ...decision.model import (
     MOST_TERM,
@@ -65,8 +66,7 @@ class Refusal(Enum):
     UNPROVEN = "refused_unproven"  #: a new incarnation that has not answered our challenge yet
 
 
-@dataclass(frozen=True)
-class Received:
+class Received(NamedTuple):
     """A datagram that passed every check."""
 
     beat: Beat

@@ -383,9 +383,10 @@ class Session:
         beat = self._beat(kind, motive)
         now = boot_time_s()
         paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
-        for path in paths:
-            if not only or path.name in only:
-                path.send(self.codec.encode(beat, path.tag, now))
+        # All are signed first: they arrive together then, and wake the other gateway once.
+        volley = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
+        for path, datagram in volley:
+            path.send(datagram)
 
     def _beat(self, kind: Kind, motive: Motive) -> Beat:
         return self.core.beat(kind, motive, self.watched, self.forwards)
