@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_interface
 from itertools import islice
@@ -33,6 +33,7 @@ class Fault(NamedTuple):
 
 
 Check = Callable[[Session], Fault | None]
+Samples = list[IPv4Address | IPv6Address]
 
 
 class Routing:
@@ -53,8 +54,8 @@ class Routing:
         self._checks = deque[Check]([
             self._default_route,
             *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
-            *(partial(self._network, address) for address in lease.networks),
-            *(partial(self._shared_route, route) for route in lease.routes),
+            *(partial(self._network, one, _samples(one.network)) for one in lease.networks if one.network),
+            *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
         ])  # fmt: skip
         #: None where a fault was seen once only: somebody may just be replacing a route.
         self._faults: dict[Check, Fault | None] = {}
@@ -106,11 +107,11 @@ class Routing:
             )  # fmt: skip
         return None
 
-    def _network(self, address: SharedAddress, session: Session) -> Fault | None:
-        if not self._held or address.network is None or address.key in session.lease.refused:
+    def _network(self, address: SharedAddress, guests: Samples, session: Session) -> Fault | None:
+        if not self._held or address.key in session.lease.refused:
             return None
         fault = None
-        for guest in _samples(address.network):
+        for guest in guests:
             found = session.requests.route_to(guest.packed)
             if self._ports.get(found.device) == address.port:
                 return None
@@ -123,11 +124,11 @@ class Routing:
                 fault = fault or Fault(address.port, text, _how_to_find(guest), certain)
         return fault
 
-    def _shared_route(self, route: SharedRoute, session: Session) -> Fault | None:
+    def _shared_route(self, route: SharedRoute, targets: Samples, session: Session) -> Fault | None:
         if not self._held or route.via is None or session.lease.refused:
             return None
         fault = None
-        for target in _samples(route.destination):
+        for target in targets:
             found = session.requests.route_to(target.packed)
             if found.via == route.via.packed:
                 return None
@@ -144,11 +145,10 @@ def _forwarder(address: SharedAddress) -> tuple[str, int]:
     return device_name(address.port) if address.switched else address.port, 4
 
 
-def _samples(network: IPv4Network | IPv6Network) -> Iterator[IPv4Address | IPv6Address]:
-    """Yield addresses from all over a network: a part of it may lie elsewhere, but not the whole."""
+def _samples(network: IPv4Network | IPv6Network) -> Samples:
+    """Return addresses from all over a network: a part of it may lie elsewhere, but not the whole."""
     last = network.num_addresses - 1
-    for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last)):
-        yield network[at]
+    return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
 
 
 def _how_to_find(address: IPv4Address | IPv6Address) -> str:

@@ -22,7 +22,7 @@ from ..jobs import Periodic
 from .exchange import Exchange
 
 JOB = "path MTU"
-EVERY_S = 15.0
+EVERY_S = 30.0
 ASK_S = 4.0
 #: Probes may arrive this long after the answer that says that they were sent, s.
 LATE_S = 0.2
