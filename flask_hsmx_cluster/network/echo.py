@@ -6,15 +6,16 @@ Questions and answers pass by this machine's routes and packet rules. So silence
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import secrets
 import socket
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from .bpf import attach_filter
+
 _ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
-_SOL_PACKET, _PACKET_IGNORE_OUTGOING, _SO_ATTACH_FILTER = 263, 23, 26
+_SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
 _PORTAL_PORT = 80
 #: Above the ports that Linux hands out.
 _SOURCE_PORT = 61999
@@ -47,9 +48,7 @@ class EchoSocket:
         # Classic BPF: load a word, and accept the packet if it is the token.
         program = [line for at in _TOKEN_AT for line in ((0x20, 0, 0, at), (0x15, 0, 1, self._token), (0x06, 0, 0, 64))]
         program.append((0x06, 0, 0, 0))
-        code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in program))
-        head = struct.pack("@HP", len(program), ctypes.addressof(code))
-        self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+        attach_filter(self._socket, program)
         self.answers()  # what has come before the filter
 
     def close(self) -> None:

@@ -7,7 +7,6 @@ where a call through the library takes 0.4 to 0.9 ms (measured), which counts on
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 import socket
 import struct
@@ -16,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from ..errors import NetworkError
+from .bpf import attach_filter
 from .messages import (
     NLM_F_ACK,
     NLM_F_DUMP,
@@ -40,7 +40,7 @@ _GROUPS = 0x1 | 0x10 | 0x100
 #: Messages sent in one go: their answers must find room in the socket before one of them is read.
 _CHUNK = 128
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
-_SO_ATTACH_FILTER, _SO_DETACH_FILTER = 26, 27
+_SO_DETACH_FILTER = 27
 _ATTRIBUTE = struct.Struct("=HH")
 _ADDRESS = struct.Struct("=BBBBI")
 _LINK = struct.Struct("=BxHiII")
@@ -345,9 +345,7 @@ class MonitorSocket:
             (0x06, 0, 0, 0),  # drop
             (0x06, 0, 0, 0xFFFFFFFF),  # accept
         )
-        code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in program))
-        head = struct.pack("@HP", len(program), ctypes.addressof(code))
-        self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
+        attach_filter(self._socket, program)
 
     def receive(self) -> list[tuple[int, int, memoryview]]:
         """Return the messages that have arrived, at most 64 datagrams a turn."""

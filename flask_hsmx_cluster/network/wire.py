@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import socket
 import struct
@@ -10,6 +9,7 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address
 
 from ..errors import NetworkError
+from .bpf import attach_filter
 
 #: IEEE 802 local experimental EtherType 1.
 ETHERTYPE_HEARTBEAT = 0x88B5
@@ -24,7 +24,6 @@ _SOL_PACKET = 263
 _PACKET_ADD_MEMBERSHIP = 1
 _PACKET_IGNORE_OUTGOING = 23
 _PACKET_MR_MULTICAST = 0
-_SO_ATTACH_FILTER = 26
 _SKF_AD_VLAN_TAG, _SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF02C, 0xFFFFF030
 #: Frames taken from a port in one turn of the loop; a flood must not starve the renewal.
 FRAMES_PER_TURN = 64
@@ -112,7 +111,7 @@ class PortSocket:
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
             try:
-                self._attach_filter()
+                attach_filter(self._socket, _FILTER)
                 self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
                 for group in (GROUP_MAC, _ALL_NODES_MAC):
                     self._socket.setsockopt(
@@ -163,12 +162,6 @@ class PortSocket:
             if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
                 found.append(frame)
         return found
-
-    def _attach_filter(self) -> None:
-        program = [struct.pack("=HBBI", *line) for line in _FILTER]
-        code = ctypes.create_string_buffer(b"".join(program))
-        head = struct.pack("@HP", len(program), ctypes.addressof(code))
-        self._socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
 
 
 def parse(data: bytes) -> Frame | None:
