@@ -13,8 +13,8 @@ from ..control import MAX_MAINTENANCE_S
 from ..decision.restart import RESTART_S
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..network.clock import Moment, boot_time_s
-from ..settings import passwords, rules
-from ..settings.model import Settings, from_dict, to_dict
+from ..settings import passwords
+from ..settings.model import from_dict, to_dict
 from ..version import PROTOCOL, __version__
 from . import alarms
 from .arbiter.side import ArbiterSide
@@ -44,10 +44,8 @@ from .peer.joining import Joining
 from .peer.leaving import Leaving
 from .peer.path_mtu import PathMtu
 from .preflight import checks as preflight
-from .preflight import probing
-from .preflight.checks import Report
-from .preflight.files import check_files
-from .preflight.network_managers import WATCH_EVERY_S, ManagersWatch, check_managers, managers_of
+from .preflight.local import LocalPreflight
+from .preflight.network_managers import WATCH_EVERY_S, ManagersWatch
 from .renewal.side import RenewalSide
 from .renewal.verbs import RenewalVerbs
 from .revisions import model as revisions
@@ -120,6 +118,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
         self._conntrack = ConntrackSide(self._cluster, self._exchange, self._services.shown) if self._services else None
         self._notifier = Notifier(self._cluster, self._exchange, self.situation)
         self._firewall = Firewall(self._cluster, self._exchange, lambda: bool(self._data and self._data.shared))
+        self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
         self._files = FilesSide(self._cluster, self._exchange, files, soon) if files and config.files else None
         data_alarms = self._data.alarms if self._data else list
         self._renewal = RenewalSide(self._cluster, self._exchange, data_alarms, soon)
@@ -435,47 +434,13 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
             wanted = heads.applied.settings if heads else None
         else:
             wanted = from_dict(filled(settings, heads.applied.settings if heads else None, *self._who()))
-        return self._preflight(wanted, heads).as_dict()
-
-    def _preflight(self, settings: Settings | None, heads: Heads | None) -> Report:
-        """Check this gateway's side of settings, or only what does not depend on any."""
-        report, node_id, ports = Report(), self._cluster.node_id, self._hot.ports()
-        report.add("disk", list(preflight.check_disk(self._config.state_dir)))
-        report.add("files", list(check_files(self._config)))
-        if self._arbiter is not None:
-            report.add("arbiter", list(self._arbiter.preflight()))
-        if settings is None:
-            return report
-        report.add("settings", rules.check(settings, {node_id: ports}) + passwords.missing(settings))
-        if report.blocking:
-            return report  # the wire cannot tell anything about settings that make no sense
-        report.add("carrier", list(preflight.check_carrier(settings, node_id, ports, joining=False)))
-        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
-        if heads is None:
-            own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
-            report.add("heartbeat_port", list(preflight.check_heartbeat_port(own, self._config.heartbeat_port)))
-            if self._data is not None:
-                report.add("database", self._data.preflight(settings))
-        report.add(
-            "virtual_ip", list(probing.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)))
-        self._firewall.preflight(report)
-        if heads is not None and self._cluster.has_peer(heads):
-            holes = self._path_mtu.findings()
-            if holes or self._path_mtu.measured:
-                report.add("path_mtu", holes)
-                report.checked["path_mtu"] = not holes
-        return report
+        return self._preflight.run(wanted, heads).as_dict()
 
     def _who(self) -> tuple[str, str]:
         return self._cluster.node_id, self._config.node_name
 
     def firewall(self, peers: list[str] | None = None) -> dict[str, Any]:
         return self._firewall.describe(peers or ())
-
-    def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
-        """Return who answers for an address, the other gateway of the cluster excepted."""
-        ours = self._hot.peer_macs().get(port)
-        return [mac for mac in self._hot.probe_address(port, address, timeout_s) if mac != ours]
 
     def directories(self) -> list[str]:
         """Return the directories on whose disks this gateway depends."""
@@ -500,7 +465,7 @@ class AgentService(DataVerbs, FilesVerbs, RenewalVerbs):
                     [Finding("node_count", "A cluster is created with this gateway alone; the other one joins it.",
                              "Leave the other gateway out, and let it join with a pairing code.")]
                 )
-            report = self._preflight(wanted, None)
+            report = self._preflight.run(wanted, None)
             if report.blocking:
                 raise ChecksFailed(report.findings)
             with self._data.ready_alone() if self._data else nullcontext():

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent import service as service_module
 from flask_hsmx_cluster.agent.node_store import NodeStore
 from flask_hsmx_cluster.agent.peer.sealed import Refusal
+from flask_hsmx_cluster.agent.preflight import local as local_preflight
 from flask_hsmx_cluster.agent.preflight import network_managers
 from flask_hsmx_cluster.agent.store_file import StoreError
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
@@ -491,7 +491,7 @@ def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
 ) -> None:
     there = [Manager("systemd-networkd", ("lan0",), ("lan0",))]
     monkeypatch.setattr(network_managers, "managers_of", lambda _settings: there)
-    monkeypatch.setattr(service_module, "managers_of", lambda _settings: there)
+    monkeypatch.setattr(local_preflight, "managers_of", lambda _settings: there)
     report = world.a.service.preflight()
     assert {"key": "managers", "text": "Nothing else configures the shared ports", "ok": True} in report["checked"]
     assert "port_managed" in {finding["key"] for finding in report["findings"]}
