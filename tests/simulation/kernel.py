@@ -63,4 +63,4 @@ def received(program: Sequence[tuple[int, int, int, int]], frame: bytes, former_
             case 0x06:
                 return frame[:operand]
             case _:
-                raise NotImplementedError(f"BPF instruction {code:#x}")
+                raise ValueError(f"The simulated kernel does not know the BPF instruction {code:#x}. Add it here.")

@@ -25,8 +25,6 @@ from flask_hsmx_cluster.agent.heartbeat.turn import take_turn
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Role, Term
-from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.network.addresses import Refusal
 from flask_hsmx_cluster.network.messages import RTM_DELADDR, RTM_NEWADDR
 from flask_hsmx_cluster.network.netlink import KernelAddress
 from flask_hsmx_cluster.network.wire import Frame
@@ -36,7 +34,8 @@ from .database import Database
 from .disk import SimulatedClerk
 from .kernel import latest_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
-from .routes import DEVICE, GUESTS, OWN_ADDRESSES, brings_route, on_port
+from .lease import SimulatedLease
+from .routes import DEVICE, GUESTS, OWN_ADDRESSES
 from .services import Followers
 from .wires import SOCKET_HOLDS, SimulatedPath
 
@@ -61,52 +60,6 @@ WAKES_LATE_S = 0.00002
 
 class Crash(BaseException):
     """The agent ends here and now, between two effects. No ``except Exception`` stops it."""
-
-
-class SimulatedLease:
-    """The kernel's leased address, as the agent's hand on it sees it."""
-
-    def __init__(self, machine: Machine, address: str) -> None:
-        self.machine, self.address = machine, address
-        self.keys = frozenset({(DEVICE, address)})
-        self.addresses = self.networks = [on_port(address, machine.own_address)]
-        self.routes = ()
-        self.brings_route = brings_route(self.addresses[0])
-        self.refused: dict[tuple[int, str], Refusal] = {}
-        self._held = False
-
-    def hold(self) -> None:
-        self._extend()
-        self._held = True
-
-    def renew(self) -> None:
-        self._extend() if self._held else self.hold()
-
-    def hold_for(self, lease_s: int) -> None:
-        self._extend(float(lease_s))
-
-    def release(self) -> None:
-        self._held = False
-        self.refused.clear()
-        machine = self.machine
-        if machine.trap is not None:
-            machine.trap()
-        machine.drops()
-
-    def remove(self, copies: list[KernelAddress]) -> None:
-        self.machine.drops()
-
-    def _extend(self, lease_s: float | None = None) -> None:
-        machine = self.machine
-        if machine.trap is not None:
-            machine.trap()
-        times = max((refusal.times for refusal in self.refused.values()), default=0) + 1
-        refused = machine.refuses or machine.refuses_one
-        self.refused = dict.fromkeys(self.keys, Refusal("Permission denied", times)) if refused else {}
-        if machine.refuses:
-            raise NetworkError("Permission denied")
-        machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route
-        machine.leases(self.address, lease_s or machine.plan_lease_s)
 
 
 class SimulatedSession(Session):

@@ -15,7 +15,7 @@ from . import hours as hours_module
 from .faults import KINDS, NEEDS_ARBITER, Fault
 from .hours import kept, one_seed, run_seeds, summary
 from .invariants import INVARIANTS, NAMES, Violation
-from .machine import SimulatedLease
+from .lease import SimulatedLease
 from .repeats import thorough_after
 from .run import Case, episodes, lossy, run
 from .shrink import shrink

@@ -1,0 +1,60 @@
+"""The agent's lease of its address, on the simulated kernel."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from flask_hsmx_cluster.errors import NetworkError
+from flask_hsmx_cluster.network.addresses import Refusal
+from flask_hsmx_cluster.network.netlink import KernelAddress
+
+from .routes import DEVICE, brings_route, on_port
+
+if TYPE_CHECKING:
+    from .machine import Machine
+
+
+class SimulatedLease:
+    """The kernel's leased address, as the agent's hand on it sees it."""
+
+    def __init__(self, machine: Machine, address: str) -> None:
+        self.machine, self.address = machine, address
+        self.keys = frozenset({(DEVICE, address)})
+        self.addresses = self.networks = [on_port(address, machine.own_address)]
+        self.routes = ()
+        self.brings_route = brings_route(self.addresses[0])
+        self.refused: dict[tuple[int, str], Refusal] = {}
+        self._held = False
+
+    def hold(self) -> None:
+        self._extend()
+        self._held = True
+
+    def renew(self) -> None:
+        self._extend() if self._held else self.hold()
+
+    def hold_for(self, lease_s: int) -> None:
+        self._extend(float(lease_s))
+
+    def release(self) -> None:
+        self._held = False
+        self.refused.clear()
+        machine = self.machine
+        if machine.trap is not None:
+            machine.trap()
+        machine.drops()
+
+    def remove(self, copies: list[KernelAddress]) -> None:
+        self.machine.drops()
+
+    def _extend(self, lease_s: float | None = None) -> None:
+        machine = self.machine
+        if machine.trap is not None:
+            machine.trap()
+        times = max((refusal.times for refusal in self.refused.values()), default=0) + 1
+        refused = machine.refuses or machine.refuses_one
+        self.refused = dict.fromkeys(self.keys, Refusal("Permission denied", times)) if refused else {}
+        if machine.refuses:
+            raise NetworkError("Permission denied")
+        machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route
+        machine.leases(self.address, lease_s or machine.plan_lease_s)
