@@ -384,7 +384,7 @@ class NodeStore(TermStore):
         """
         with self._lock:
             if self._remembered.get("peer") == peer == self._stored_peer:
-                return
+                return  # else each request would cost a write to the disk
             try:
                 self._stored_peer = None
                 self.set_peer(peer)

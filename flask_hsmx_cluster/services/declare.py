@@ -298,8 +298,8 @@ def _made(kind: type[T], told: object) -> T:
         if name not in known:
             raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
     argvs: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
-    for missing in (field.name for field in fields(kind) if field.default is MISSING and field.name not in told):
-        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing} is missing.", "State it.")
+    if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in told]:
+        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
     try:
         return kind(**argvs)
     except TypeError:
