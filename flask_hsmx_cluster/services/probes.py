@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import re
 import socket
@@ -10,7 +11,6 @@ import struct
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from ..network.bpf import attach_filter
 from ..network.clock import boot_time_s
 
 _DNS_PORT, _DHCP_SERVER, _DHCP_CLIENT = 53, 67, 68
@@ -21,7 +21,7 @@ _DHCP_COOKIE = bytes((99, 130, 83, 99))
 _DHCP_ROUTER, _DHCP_TYPE, _DHCP_WANTED, _DHCP_END = 3, 53, 55, 255
 #: Echo requests without data. The kernel makes the checksum for IPv6 only.
 _ECHO, _ECHO_6 = bytes.fromhex("0800 b0ae 4750 0001"), bytes.fromhex("8000 0000 4750 0001")
-_ETH_P_ALL = 3
+_ETH_P_ALL, _SO_ATTACH_FILTER = 3, 26
 #: Classic BPF, from the IP header on. The guests' own traffic stays in the kernel.
 _TO_DHCP_CLIENTS = (
     (0x30, 0, 0, 9), (0x15, 0, 4, socket.IPPROTO_UDP),
@@ -178,8 +178,10 @@ def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tu
 @contextlib.contextmanager
 def _dhcp_listener(device: str) -> Iterator[socket.socket]:
     """Hear what comes to DHCP clients on a port, and what this machine sends them."""
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in _TO_DHCP_CLIENTS))
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
-        attach_filter(listener, _TO_DHCP_CLIENTS)
+        program = struct.pack("@HP", len(_TO_DHCP_CLIENTS), ctypes.addressof(code))
+        listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
         listener.bind((device, _ETH_P_ALL))
         yield listener
 
