@@ -14,10 +14,10 @@ from typing import Any, TypeVar
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
-from .arbiter.declare import MOST_ENDPOINTS, Arbiter, address_of
+from .arbiter.config import MOST_ENDPOINTS, ArbiterConfig, address_of
 from .errors import ClusterError, ConfigError
-from .files.declare import Files, Tree, check_together, tree_from
-from .services.declare import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
+from .files.config import Files, Tree, check_together, tree_from
+from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
 
 T = TypeVar("T")
 #: The firmware's version, or how to ask for it.
@@ -136,7 +136,7 @@ class Config:
     firewall: str
     files: Files
     https: str
-    arbiter: Arbiter | None
+    arbiter: ArbiterConfig | None
     log_level: str
     guest_checks: tuple[GuestCheck, ...] = ()
 
@@ -316,7 +316,7 @@ def _https(values: Mapping[str, Any]) -> str:
     return text
 
 
-def _arbiter(values: Mapping[str, Any]) -> Arbiter | None:
+def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     key = ConfigVars.ARBITER
     given = values.get(key) or ()
     endpoints = given.replace(",", " ").split() if isinstance(given, str) else given
@@ -339,7 +339,7 @@ def _arbiter(values: Mapping[str, Any]) -> Arbiter | None:
         if not values.get(name):
             raise _refuse(name, f"is not set, but {key} is.", "See docs/arbiter.md.")
     ca, certificate, secret = (str(_path(values, name, "")) for name in files)
-    return Arbiter(tuple(endpoints), ca, certificate, secret, required)
+    return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
 
 
 def _uids(values: Mapping[str, Any]) -> tuple[int, ...]:

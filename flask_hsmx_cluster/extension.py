@@ -22,11 +22,11 @@ from .errors import ConfigError
 from .firewall.check import check, stated
 from .firewall.rules import Peer, Service, Use
 from .hooks import CheckFunction, HookFunction, Registered, Step
-from .host_database import Models, hide_from_alembic, is_postgresql, models, url_of
 from .replication.coverage import Coverage, cover
 from .replication.declare import Declared, read
+from .replication.host_database import Models, hide_from_alembic, is_postgresql, models, url_of
 from .replication.rules import Declaration, rules_where
-from .services.declare import Check, Hook, Statement
+from .services.config import Check, Hook, ServicesConfig
 
 if TYPE_CHECKING:
     from .agent.config import AgentConfig
@@ -192,7 +192,7 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or nobody was said to guard the pages.
         """
-        from .web import refusal
+        from .web import read_only
 
         if _EXTENSION in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
@@ -216,7 +216,7 @@ class HSMXCluster:
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
-        refusal.register(app)
+        read_only.register(app)
         hide_from_alembic()
         appcontext_pushed.connect(hide_from_alembic, app)
 
@@ -310,9 +310,9 @@ class HSMXCluster:
 
         :param error: SQLAlchemy's, or the driver's; None is returned if it is not a write refused for that reason.
         """
-        from .web import refusal
+        from .web import read_only
 
-        return refusal.refused_write(error)
+        return read_only.refused_write(error)
 
     def agent_config(self) -> AgentConfig:
         """Return what ``flask cluster agent`` hands to the agent of the current app."""
@@ -402,7 +402,9 @@ def _services(found: _State, hook_runner: Sequence[str]) -> str:
     hooks = [one for one in registered if isinstance(one, Hook)]
     checks = [one for one in registered if isinstance(one, Check)]
     config = found.config
-    stated = Statement(config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks)
+    stated = ServicesConfig(
+        config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
+    )
     return stated.to_json() if stated else ""
 
 

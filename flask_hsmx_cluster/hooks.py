@@ -16,7 +16,7 @@ from typing import Any, Literal, NoReturn
 
 from flask import Flask
 
-from .services.declare import Check, Hook
+from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
 #: While calls are under way, their end is looked for this often, s.

@@ -1,7 +1,7 @@
 """SQLAlchemy models of the node store: what one gateway must know when nobody else can be asked.
 
 Settings are rows of typed columns, one set per revision. Nothing here is replicated by the database:
-revisions travel between the agents (see :mod:`flask_hsmx_cluster.agent.revisions.model`).
+revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revisions`).
 """
 
 from __future__ import annotations
@@ -367,7 +367,7 @@ class DataStanding(_One, Base):
 
 
 class Maintenance(_One, Base):
-    """Until when this gateway is in maintenance, see :class:`.network.clock.Moment`: it has to survive a reboot."""
+    """Until when this gateway is in maintenance, see :class:`.linux.clock.Moment`: it has to survive a reboot."""
 
     __tablename__ = "maintenance"
     __table_args__ = (CheckConstraint("id = 1"),)

@@ -1,1 +1,1 @@
-"""The process that joins brain and hands: jobs, heartbeats, settings between the gateways, control socket."""
+"""The agent: the privileged process that joins the heartbeat, the peer and each feature's manager."""

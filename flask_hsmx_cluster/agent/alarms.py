@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..errors import ClusterError, Replaced
-from .revisions.model import Heads
+from ..settings.revisions import Heads
 
 #: Key, severity, text, remedy.
 Alarm = tuple[str, str, str, str]

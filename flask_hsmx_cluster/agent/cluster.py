@@ -13,21 +13,21 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError, Replaced, RequestRefused
+from ..files.preflight import host_key
+from ..firewall.nft_table import PacketTable, sources_of
 from ..firewall.rules import Service, services
-from ..settings import interfaces
+from ..heartbeat import topology
+from ..heartbeat.interface import HeartbeatService
+from ..heartbeat.topology import Key, Membership
+from ..interfaces import config as interfaces_config
+from ..interfaces.manager import Addresses, AddressSetter, InterfaceManager
+from ..preflight.checks import PROTOCOL_LEAST, Facts
+from ..preflight.cloned_image import digest
+from ..settings.revisions import Heads, drop_prepared
 from ..version import PROTOCOL, __version__
 from .config import AgentConfig
-from .heartbeat import plan
-from .hot import HotSide
-from .interfaces import Addresses, Hand, OwnAddresses
-from .membership import Key, Membership
-from .node_store import NodeStore, PeerFacts, machine_id
-from .packet_table import PacketTable, sources_of
-from .preflight.checks import PROTOCOL_LEAST, Facts
-from .preflight.files import host_key
-from .preflight.image import digest
-from .revisions.model import Heads, drop_prepared
-from .store_file import StoreError
+from .store.sqlite import StoreError
+from .store.store import NodeStore, PeerFacts, machine_id
 
 log = logging.getLogger(__name__)
 
@@ -46,13 +46,15 @@ class Cluster:
     :param hand: sets own addresses; replaced in tests.
     """
 
-    def __init__(self, config: AgentConfig, store: NodeStore, hot: HotSide, hand: Hand | None = None) -> None:
+    def __init__(
+        self, config: AgentConfig, store: NodeStore, hot: HeartbeatService, hand: AddressSetter | None = None
+    ) -> None:
         self.config = config
         self.store = store
         self.hot = hot
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
-        self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", hand)
+        self._own = InterfaceManager(config.state_dir, store.record, config.own_addresses == "host", hand)
         self.table = PacketTable(config.firewall == "table", store.record)
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False
@@ -221,7 +223,7 @@ class Cluster:
         former = self.membership()
         if self.table.wanted:
             self.keep_table(heads)  # before anything comes from addresses that are new
-        wanted = interfaces.stated(heads.applied.settings.interfaces, self.node_id)
+        wanted = interfaces_config.stated(heads.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
                 self.hot.apply(self.membership(heads, keys or (), claim))
@@ -229,13 +231,13 @@ class Cluster:
             except BaseException:
                 self._restore(former)
                 raise
-        self._place_anew(interfaces.stated(former.settings.interfaces, self.node_id) if former else {}, wanted)
+        self._place_anew(interfaces_config.stated(former.settings.interfaces, self.node_id) if former else {}, wanted)
 
     def _place_anew(self, former: Addresses, present: Addresses) -> None:
         """A shared address is a single host's while an own one of its network is beside it: that one may have gone."""
         membership = self.membership()
         changed = {port for port, addresses in present.items() if addresses != former.get(port)}
-        if membership is None or not changed & plan.shared_by_port(membership.settings).keys():
+        if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
             return
         try:
             self.hot.apply(membership)
@@ -282,7 +284,7 @@ class Cluster:
         with self.state_lock:
             heads = self.heads()
             settings = heads.applied.settings if heads else None
-            return self._own.restore(interfaces.stated(settings.interfaces, self.node_id) if settings else None)
+            return self._own.restore(interfaces_config.stated(settings.interfaces, self.node_id) if settings else None)
 
     # -- the firewall -----------------------------------------------------------------------------------------
 

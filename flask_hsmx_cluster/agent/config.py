@@ -13,11 +13,11 @@ from typing import Any
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
-from ..arbiter.declare import Arbiter
+from ..arbiter.config import ArbiterConfig
 from ..errors import ConfigError
-from ..files.declare import Files
+from ..files.config import Files
 from ..replication.scope import Scope
-from ..services.declare import Statement
+from ..services.config import ServicesConfig
 
 #: TCP port of PostgreSQL, where nothing else is said.
 POSTGRESQL = 5432
@@ -97,11 +97,11 @@ class AgentConfig:
         if self.scope:
             Scope.from_json(self.scope)
         if self.services:
-            Statement.from_json(self.services)
+            ServicesConfig.from_json(self.services)
         if self.files:
             Files.from_json(self.files)
         if self.arbiter:
-            Arbiter.from_json(self.arbiter)
+            ArbiterConfig.from_json(self.arbiter)
 
     @property
     def stated_files(self) -> Files:

@@ -22,17 +22,17 @@ from pathlib import Path
 from typing import Any
 
 from ..control import MAX_LINE, MAX_MAINTENANCE_S, read_json
-from ..decision.restart import RESTART_LEAST_S, RESTART_MOST_S
+from ..decision.graceful_restart import RESTART_LEAST_S, RESTART_MOST_S
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..firewall.rules import MOST_PEERS
-from ..network.clock import boot_time_s
+from ..heartbeat.selector import LoopEnded
+from ..linux.clock import boot_time_s
 from ..renewal.guide import KINDS
+from ..replication.quarantine.admin import MOST_ROWS, STATES, VALUES, is_batch
+from ..replication.quarantine.bulk import ACTIONS
+from .api import AgentAPI
 from .config import AgentConfig
-from .damaged import DamagedService
-from .data.desk import MOST_ROWS, STATES, VALUES, is_batch
-from .data.sweep import ACTIONS
-from .heartbeat.poll import LoopEnded
-from .service import AgentService
+from .recovery_mode import RecoveryAPI
 
 log = logging.getLogger(__name__)
 
@@ -200,7 +200,7 @@ class ControlServer:
     """
 
     def __init__(
-        self, config: AgentConfig, service: AgentService | DamagedService,
+        self, config: AgentConfig, service: AgentAPI | RecoveryAPI,
         is_peer_address: Callable[[str], bool] = lambda address: False, clock: Callable[[], float] = boot_time_s,
     ) -> None:  # fmt: skip
         self._path = Path(config.control_socket)

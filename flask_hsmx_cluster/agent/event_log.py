@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..decision.active import GRANTED_WORDS
-from ..decision.model import Motive
+from ..decision.model import HandoverReason
 
 log = logging.getLogger(__name__)
 #: Events of which an alarm tells if they last: kinds.
@@ -21,7 +21,7 @@ ALARMED = frozenset({
 })  # fmt: skip
 #: Ends of the words about a gateway that became active as somebody wanted, or for the first time.
 ORDINARY = (
-    *(words for motive, words in GRANTED_WORDS.items() if motive is not Motive.HEALTH),
+    *(words for motive, words in GRANTED_WORDS.items() if motive is not HandoverReason.HEALTH),
     "this gateway has just created the cluster", "it is the only gateway of its cluster",
     "the agent was restarted and its lease is still valid",
 )  # fmt: skip

@@ -1,1 +1,1 @@
-"""The arbiter: a third party, on etcd, that gateways ask when they do not hear each other. See docs/arbiter.md."""
+"""The arbiter: an etcd that decides when the gateways do not hear each other."""

@@ -1,5 +1,5 @@
 """``python -m flask_hsmx_cluster.arbiter``: the agent, which has no TLS, starts it."""
 
-from .process import main
+from .worker import main
 
 main()

@@ -17,9 +17,8 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..errors import ClusterError
-from ..network.handshake import why_failed
-from ..network.http_body import read_body
-from .declare import Arbiter, address_of
+from ..http_tls import read_body, why_failed
+from .config import ArbiterConfig, address_of
 
 #: One member has this long for each of: the connection, the handshake, an answer, s.
 STEP_S = 0.4
@@ -42,7 +41,7 @@ class Etcd:
     :param step_s: how long one step may take, s.
     """
 
-    def __init__(self, stated: Arbiter, step_s: float = STEP_S) -> None:
+    def __init__(self, stated: ArbiterConfig, step_s: float = STEP_S) -> None:
         self._stated, self._step_s = stated, step_s
         self._first = 0  #: number of the member that answered last
         self._connection: http.client.HTTPConnection | None = None

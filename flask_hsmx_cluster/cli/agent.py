@@ -1,31 +1,33 @@
-"""``flask cluster agent``: become this gateway's agent; ``flask cluster agent restart``: restart the one that runs."""
+"""``flask cluster agent`` and ``flask cluster hooks``: the commands that become processes."""
 
 from __future__ import annotations
 
 import os
 import signal
+import socket
 import sys
 import time
 from pathlib import Path
 from typing import NoReturn
 
 import click
+from flask import current_app
 from flask.cli import with_appcontext
 
-from .. import interpreter, memory_file
+from .. import worker as worker_module
 from ..errors import AgentUnavailable, ConfigError
-from ..extension import agent_config
+from ..extension import agent_config, state
+from ..hooks import HookRunner
+from ..linux import file_io
+from ..services.config import RUNNER_FD
+from ..text import status as words
 from ..translate import gettext as _
-from ..words import cluster as words
-from .base import call, cluster, command, print_json, say
-from .times import Time
+from .base import Command, Time, call, cluster, command, print_json, say
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By itself the C library keeps a heap for each thread, and what was freed at its end: 1 MB in the agent.
 MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
-
-
 #: Whether the new agent answers is looked at this often, s; it takes a few seconds for its first word.
 LOOK_EVERY_S, FIRST_WORD_S = 0.1, 5.0
 
@@ -97,7 +99,7 @@ def run_agent() -> NoReturn:
     config = agent_config(hook_runner())
     demand_directory(Path(config.state_dir))
     text = config.to_json().encode()
-    descriptor = memory_file.create("hsmx-cluster-config", inherited=True)
+    descriptor = file_io.create("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "wb", closefd=False) as file:
         file.write(text)
     os.lseek(descriptor, 0, os.SEEK_SET)
@@ -106,7 +108,7 @@ def run_agent() -> NoReturn:
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    command = interpreter.command("flask_hsmx_cluster.agent")
+    command = worker_module.command("flask_hsmx_cluster.agent")
     os.execve(command[0], command, {**MEMORY, **os.environ, CONFIG_FD: str(descriptor)})
 
 
@@ -124,3 +126,17 @@ def _repair(yes: bool, as_json: bool) -> None:
 
 
 command(_repair, _agent)
+
+
+# ``flask cluster hooks``: the process that has the app and calls its hooks; started by the agent.
+
+
+@cluster.command("hooks", cls=Command, hidden=True)
+def _hooks() -> None:
+    """Call this app's hooks when the agent says so."""
+    descriptor = os.environ.pop(RUNNER_FD, "")
+    if not descriptor.isdigit():
+        sys.exit("This process is started by the agent.")
+    app = current_app._get_current_object()  # type: ignore[attr-defined]
+    with socket.socket(fileno=int(descriptor)) as connection:
+        HookRunner(app, state().hooks, connection).serve()

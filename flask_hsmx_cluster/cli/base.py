@@ -1,4 +1,4 @@
-"""What the commands share: their group, ``--json``, how errors and findings are told, and typed options."""
+"""What all commands share: their group, ``--json``, option types, and the output of errors."""
 
 from __future__ import annotations
 
@@ -15,14 +15,13 @@ from flask import Flask
 from flask.cli import AppGroup, ScriptInfo
 
 from .. import entry_point
-from ..editing import fields
 from ..errors import ChecksFailed, ClusterError, ConfigError, Finding, RequestRefused
 from ..extension import state
 from ..logs import to_journal
+from ..settings import fields, parsing, rules
 from ..settings import model as settings
-from ..settings import rules
+from ..text import status as words
 from ..translate import gettext as _
-from ..words import cluster as words
 
 Json = dict[str, Any]
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -202,3 +201,23 @@ def checked(wanted: Json, node_id: str) -> None:
     findings = rules.check(settings.from_dict(wanted), {node_id: call("ports")["ports"]})
     if any(finding.blocking for finding in findings):
         raise ChecksFailed(findings)
+
+
+# Options that are times.
+
+
+class Time(click.types.IntParamType):
+    """A whole number of a unit, which may be written with any unit."""
+
+    def __init__(self, unit: str, within: click.IntRange | None = None) -> None:
+        self._unit, self._number = unit, within or click.INT
+        self.name = self._number.name
+
+    def get_metavar(self, *args: Any, **options: Any) -> str:  # its arguments differ between versions of Click
+        return "TIME"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return self._number.convert(parsing.parse_time(str(value), self._unit), param, ctx)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)

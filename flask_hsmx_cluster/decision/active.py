@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from . import judge
-from .data import YIELD_MOST_S
+from . import tables
 from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, Renewed, Send
 from .evidence import PortEvidence
-from .judge import Standing
-from .model import NEVER, REFUSED, Beat, Cause, CauseKind, Kind, Motive, Phase, Role
+from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
+from .tables import Standing
+from .takeover import YIELD_MOST_S
 
 if TYPE_CHECKING:
     from .core import Core
@@ -32,12 +32,12 @@ ANNOUNCE_AGAIN_S = (1.1, 5.0)
 DOUBLE_ANNOUNCE_S = 10.0
 
 GRANTED_WORDS = {
-    Motive.REQUEST: "an operator asked for a fail-over",
-    Motive.HEALTH: "the passive gateway was healthier",
-    Motive.STOP: "the active gateway's agent was stopped",
-    Motive.MAINTENANCE: "the active gateway went into maintenance",
-    Motive.PREFERRED: "the preferred gateway has been well for long enough",
-    Motive.RESTART: "the active gateway's agent was restarted",
+    HandoverReason.REQUEST: "an operator asked for a fail-over",
+    HandoverReason.HEALTH: "the passive gateway was healthier",
+    HandoverReason.STOP: "the active gateway's agent was stopped",
+    HandoverReason.MAINTENANCE: "the active gateway went into maintenance",
+    HandoverReason.PREFERRED: "the preferred gateway has been well for long enough",
+    HandoverReason.RESTART: "the active gateway's agent was restarted",
 }
 
 
@@ -45,7 +45,7 @@ GRANTED_WORDS = {
 class Handover:
     """The active's attempt to hand its role over."""
 
-    motive: Motive
+    motive: HandoverReason
     started: float
     next_at: float
     granted: bool = False
@@ -71,23 +71,25 @@ class Active:
         """Return when the next renewal or announcement is due, s."""
         return min(self.next_renew, *self.announce_at[:1], NEVER)
 
-    def heard(self, beat: Beat) -> None:
+    def heard(self, beat: Heartbeat) -> None:
         core = self.core
         handover = self.handover
         if beat.role is Role.ACTIVE:
             self._both_active(beat)
-        elif handover and beat.kind in (Kind.READY, Kind.NOT_READY) and beat.motive is not handover.motive:
+        elif (
+            handover and beat.kind in (MessageType.READY, MessageType.NOT_READY) and beat.motive is not handover.motive
+        ):
             pass  # it answers an earlier question
-        elif handover and handover.motive is Motive.RESTART and beat.kind is Kind.READY:
+        elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
             core.restart.confirmed()
-        elif handover and not handover.granted and not core.data.yielding and beat.kind is Kind.READY:
+        elif handover and not handover.granted and not core.data.yielding and beat.kind is MessageType.READY:
             if not handover.retired:
                 handover.retired = core.services.begin_retiring(GRANTED_WORDS[handover.motive])
             if not core.services.retiring:
                 self._yield_data(handover)
-        elif handover and not handover.granted and beat.kind is Kind.NOT_READY:
+        elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
             reason = (
-                judge.why_not_ready(
+                tables.why_not_ready(
                     handover.motive,
                     beat.causes,
                     frozenset(core.health.causes),
@@ -99,10 +101,10 @@ class Active:
                 or "it refused"
             )
             self.end_handover(False, f"{core.plan.peer_name} cannot take over: {reason}")
-        elif beat.kind is Kind.BYE:
+        elif beat.kind is MessageType.BYE:
             core.peer_lost = True
             core.served_since = core.now
-            if beat.motive is Motive.RESTART:
+            if beat.motive is HandoverReason.RESTART:
                 core.note("peer_restarts", "info", f"{core.plan.peer_name}'s agent is being restarted")
             else:
                 core.note("peer_stopped", "warning", f"{core.plan.peer_name}'s agent was stopped")
@@ -118,7 +120,7 @@ class Active:
             return
         if core.now >= self.next_renew:
             self._renew()
-            core.send(Kind.BEAT)
+            core.send(MessageType.BEAT)
         if self.announce_at and core.now >= self.announce_at[0]:
             self.announce_at = self.announce_at[1:] or [core.now + timing.refresh_s]
             core.do(Announce(again=True))
@@ -156,10 +158,10 @@ class Active:
         self.next_renew = NEVER if waits else core.now + core.plan.timing.renew_s
         self.announce_at = [] if waits else [core.now + delay for delay in ANNOUNCE_AGAIN_S]
 
-    def begin_handover(self, motive: Motive) -> None:
+    def begin_handover(self, motive: HandoverReason) -> None:
         core = self.core
         self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_S)
-        core.do(Send(Kind.OFFER, motive=motive))
+        core.do(Send(MessageType.OFFER, motive=motive))
 
     def handover_step(self, handover: Handover) -> None:
         core = self.core
@@ -170,10 +172,10 @@ class Active:
             return  # it has a bound of its own
         most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.services.most_s()
         if core.now - handover.started > most_s:
-            asked = "say that it waits" if handover.motive is Motive.RESTART else "take over"
+            asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
             self.end_handover(False, f"{core.plan.peer_name} did not {asked} in time")
         elif not core.restart.agreed:
-            core.do(Send(Kind.GRANT if handover.granted else Kind.OFFER, motive=handover.motive))
+            core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
     def services_retired(self) -> None:
         """What runs on the active gateway only has ended for the hand-over, or was waited for long enough."""
@@ -189,7 +191,7 @@ class Active:
         handover = self.handover
         if handover is None or handover.granted:
             return
-        if ok or handover.motive in (Motive.STOP, Motive.HEALTH):
+        if ok or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
             self._grant(handover)
         else:
             self.end_handover(False, f"{self.core.plan.peer_name} has not confirmed the last writes: {text}")
@@ -200,9 +202,9 @@ class Active:
         handover.granted = True
         handover.next_at = core.now + HANDOVER_REPEAT_S / 2
         causes = frozenset(core.health.causes)
-        if handover.motive is Motive.HEALTH:
+        if handover.motive is HandoverReason.HEALTH:
             core.brake.moved(core.now, causes)
-        elif handover.motive is Motive.PREFERRED:
+        elif handover.motive is HandoverReason.PREFERRED:
             core.preference.granted()
         else:
             core.brake.release(causes)
@@ -211,24 +213,24 @@ class Active:
             Phase.FOLLOWING,
             evidence=(
                 f"{core.plan.peer_name} said that it is ready",
-                *((judge.in_words(causes, core.plan),) if causes else ()),
+                *((tables.in_words(causes, core.plan),) if causes else ()),
             ),
             keep_handover=True,
         )
         core.passive.yield_until = core.now + YIELD_S
-        core.do(Send(Kind.GRANT, motive=handover.motive))
+        core.do(Send(MessageType.GRANT, motive=handover.motive))
 
     def end_handover(self, ok: bool, text: str) -> None:
         core = self.core
         if self.handover:
             core.do(HandoverEnded(ok, text, core.now - self.handover.started))
-            asked = self.handover.motive is not Motive.HEALTH  # of itself it tries again and again
+            asked = self.handover.motive is not HandoverReason.HEALTH  # of itself it tries again and again
             if not ok and (asked or core.now - self._failure_noted > FAILURE_NOTED_EVERY_S):
                 self._failure_noted = core.now
                 core.note("handover_failed", "warning", text)
             before, self.handover = self.handover, None
             core.restart.end()
-            if before.motive is Motive.PREFERRED and not ok and not before.granted:
+            if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
                 core.preference.refused()
             if core.role is Role.ACTIVE and not ok and before.retired and not before.granted:
                 core.services.keep()
@@ -268,7 +270,7 @@ class Active:
             or core.peer.maintenance
         ):
             return
-        self.begin_handover(Motive.HEALTH)
+        self.begin_handover(HandoverReason.HEALTH)
 
     def _worse(self) -> bool:
         """Return whether the other gateway is healthier, and not only because it has asked earlier or later."""
@@ -281,15 +283,15 @@ class Active:
         restarting = core.health.restarting(core.now)
         mine, theirs = frozenset(core.health.causes) - blocked - restarting, core.lan.peer_causes() - restarting
         mine -= {cause for cause in asked if core.health.mended(cause)}
-        if not mine or not judge.healthier(mine, theirs):
+        if not mine or not tables.healthier(mine, theirs):
             self._worse_since = None
             return False
         if self._worse_since is None:
             self._worse_since = core.now
-        sure = judge.healthier(mine - asked, theirs - asked) or core.now - self._worse_since >= ASKED_APART_S
+        sure = tables.healthier(mine - asked, theirs - asked) or core.now - self._worse_since >= ASKED_APART_S
         return sure and core.brake.allows(core.now, mine)
 
-    def _both_active(self, beat: Beat) -> None:
+    def _both_active(self, beat: Heartbeat) -> None:
         core = self.core
         mine = Standing(core.served(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node)
         theirs = Standing.of(beat, core.plan.peer)
@@ -298,13 +300,13 @@ class Active:
             f"served clients meanwhile: {'yes' if mine.served else 'no'} here, "
             f"{'yes' if theirs.served else 'no'} there",
         )
-        if judge.both_active_winner(mine, theirs) == core.plan.node:
+        if tables.both_active_winner(mine, theirs) == core.plan.node:
             if core.now - self._both_noted > 1.0:
                 core.note("both_active", "critical", "Both gateways were active; this one stays", evidence)
                 core.do(Announce())
                 self.announce_at = [core.now + delay for delay in ANNOUNCE_AGAIN_S]
             self._both_noted = core.now
-            core.send(Kind.BEAT)
+            core.send(MessageType.BEAT)
         else:
             core.step_down("both gateways were active, and the other one stays", Phase.FOLLOWING, evidence)
 
@@ -335,9 +337,9 @@ class Active:
         elif core.renewed_at is None:
             core.do(HandoverEnded(False, "This gateway has just become active, and is taking the addresses", 0.0))
         elif (
-            event.motive is not Motive.STOP
+            event.motive is not HandoverReason.STOP
             and (dead := core.lan.peer_dead_ports())
-            and judge.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
+            and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
         ):
             why = f"others are heard on {', '.join(dead)}, and it is not: guests could not reach it there"
             core.do(HandoverEnded(False, f"{core.plan.peer_name} cannot take over: {why}", 0.0))

@@ -1,16 +1,15 @@
 """A third opinion, where a site has one: a gateway that does not hear the other one asks an arbiter before it serves.
 
-Two that hear each other never ask. What its word means stands in :mod:`.judge`; why it is safe, in docs/arbiter.md.
+Two that hear each other never ask. What its word means stands in :mod:`.tables`; why it is safe, in docs/arbiter.md.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from . import judge
+from . import tables
 from .events import ArbiterAnswered, AskArbiter, LeaveArbiter
-from .expiry import RENEWAL_LATE_S
-from .model import NEVER, ArbiterUse, Kind, Phase, Role, Word
+from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType, Phase, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -35,7 +34,7 @@ class Arbiter:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.word: Word | None = None  #: what it said last in the present doubt
+        self.word: ArbiterReply | None = None  #: what it said last in the present doubt
         self.granted_at = -NEVER  #: when the question was sent that it granted last, boot time in s
         self.echoed_at = -NEVER  #: when the last of what the other gateway has echoed was sent, boot time in s
         self._word_at = self._asked_at = self._carrier_at = -NEVER
@@ -83,7 +82,7 @@ class Arbiter:
             return True
         if self.word is None or not self._fresh():
             return None
-        return judge.may_serve_alone(self.word, self.use is ArbiterUse.REQUIRED)
+        return tables.may_serve_alone(self.word, self.use is ArbiterUse.REQUIRED)
 
     def not_before(self) -> float:
         """Return when a passive gateway may claim at the earliest where the arbiter is required, boot time in s.
@@ -126,7 +125,7 @@ class Arbiter:
         """Return the evidence that it gave, as people read it."""
         if self.use is ArbiterUse.NONE or self.word is None:
             return ()
-        return (judge.WORD_WORDS[self.word].format(peer=self.core.plan.peer_name),)
+        return (tables.WORD_WORDS[self.word].format(peer=self.core.plan.peer_name),)
 
     # What comes in ------------------------------------------------------------------------------------------
 
@@ -136,19 +135,19 @@ class Arbiter:
             return  # of an earlier doubt
         self._open = False
         before, self.word, self._word_at = self.word, event.word, core.now
-        if event.word is Word.GRANTED:
+        if event.word is ArbiterReply.GRANTED:
             self.granted_at = self._word_at = event.at
         if core.role is Role.PASSIVE:
             core.passive.arbiter_answered()
-        elif before not in (None, event.word) and event.word is not Word.DENIED:
+        elif before not in (None, event.word) and event.word is not ArbiterReply.DENIED:
             self._note()
 
-    def heard(self, kind: Kind, echo_at: float | None) -> None:
+    def heard(self, kind: MessageType, echo_at: float | None) -> None:
         """The other gateway was heard.
 
         :param echo_at: when what it echoes was sent, boot time in s.
         """
-        if kind is Kind.PROBE:
+        if kind is MessageType.PROBE:
             if self.core.now - self._probed_at > BURST_S:
                 self._burst_at = self.core.now
             self._probed_at = self.core.now
@@ -171,7 +170,7 @@ class Arbiter:
         if self.use is ArbiterUse.NONE:
             return
         if self._open and core.now >= self._asked_at + ANSWER_MOST_S:
-            self.answered(ArbiterAnswered(self._turn, Word.SILENT, core.now))
+            self.answered(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
         if core.role is Role.ACTIVE:
             self._watch_reign()
         elif core.phase not in IN_DOUBT:
@@ -190,7 +189,7 @@ class Arbiter:
             self.leave()
             return
         allowed = self.consents()
-        if self.word is Word.DENIED and allowed is False:
+        if self.word is ArbiterReply.DENIED and allowed is False:
             core.step_down(f"the arbiter has given the role to {core.plan.peer_name}", Phase.WAITING,
                            (core.silence_words(), *self.in_words()))  # fmt: skip
         elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
@@ -228,7 +227,7 @@ class Arbiter:
 
     def _note(self) -> None:
         core = self.core
-        granted = self.word is Word.GRANTED
+        granted = self.word is ArbiterReply.GRANTED
         goes_on = granted or self.use is not ArbiterUse.REQUIRED
         core.note(
             "arbiter",

@@ -13,10 +13,8 @@ from enum import Enum
 
 from .active import HANDOVER_MOST_S, HANDOVER_REPEAT_S
 from .arbiter import ANSWER_MOST_S
-from .data import PROMOTE_MOST_S, YIELD_MOST_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
-from .expiry import grace_s, kernel_late_s
-from .model import NEVER, ArbiterUse, Timing
+from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
 from .passive import (
     GATE_LEASES,
     OVERDUE_PROBE_EVERY_S,
@@ -25,7 +23,7 @@ from .passive import (
     TAIL_MOST_S,
     WAIT_PROBES_PER_S,
 )
-from .services import SERVICES_MOST_S
+from .takeover import PROMOTE_MOST_S, SERVICES_MOST_S, YIELD_MOST_S
 
 
 class Fault(Enum):

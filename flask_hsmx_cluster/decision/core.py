@@ -2,7 +2,7 @@
 
 ``handle(event, now)`` and ``wake(now)`` return effects, to be carried out in their order; ``deadline()`` says when
 to wake it next. What the two roles do stands in :mod:`.active` and :mod:`.passive`; the tables by which they
-decide between two gateways stand in :mod:`.judge`.
+decide between two gateways stand in :mod:`.tables`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from . import judge
+from . import tables
 from .active import Active
 from .arbiter import Arbiter
-from .data import Data
 from .events import (
     AddressSeen,
     Announce,
@@ -48,16 +47,18 @@ from .events import (
     TermsReserved,
 )
 from .evidence import PathEvidence, PortEvidence
-from .health import Health, MoveBrake
-from .lan import Lan
+from .failback import Failback
+from .failure_detection import Lan, Stalls
+from .graceful_restart import Restart, told_lease_s
+from .health import FailoverDamping, Health
 from .model import (
     JUST_STARTED,
     NEVER,
     NO_TERM,
-    Beat,
     CauseKind,
-    Kind,
-    Motive,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
     Phase,
     Plan,
     PortFacts,
@@ -67,11 +68,7 @@ from .model import (
     Term,
 )
 from .passive import Passive
-from .preference import Preference
-from .restart import Restart, told_lease_s
-from .services import Services
-from .stalls import Stalls
-from .terms import Terms
+from .takeover import Data, Services, Terms
 
 #: With so many paths and all of them at work, each heartbeat goes over half of them in turn: a third of the
 #: agent's processor time less (measured), and still two independent ways for each heartbeat.
@@ -102,10 +99,10 @@ class Core:
     why: str = JUST_STARTED
     maintenance: bool = False
     health: Health = field(default_factory=Health)
-    brake: MoveBrake = field(default_factory=MoveBrake)
+    brake: FailoverDamping = field(default_factory=FailoverDamping)
     paths: dict[str, PathEvidence] = field(default_factory=dict)
     ports: dict[str, PortEvidence] = field(default_factory=dict)
-    peer: Beat | None = None
+    peer: Heartbeat | None = None
     peer_at: float | None = None
     peer_lost: bool = False
     renewed_at: float | None = None
@@ -124,7 +121,7 @@ class Core:
         self.lan = Lan(self)
         self.stalls = Stalls(self)
         self.restart = Restart(self)
-        self.preference = Preference(self)
+        self.preference = Failback(self)
         self.arbiter = Arbiter(self)
         self.active = Active(self)
         self.passive = Passive(self, self.began + self.start.hold_s, self.start.adopt)
@@ -239,7 +236,7 @@ class Core:
             self.preference.step()
             self.active.renew_before_beat()
             self._beats += 1
-            self.do(Send(Kind.BEAT, self._beat_paths()))
+            self.do(Send(MessageType.BEAT, self._beat_paths()))
         self.data.step()
         self.services.step()
         self.restart.step()
@@ -297,24 +294,28 @@ class Core:
         return self.renewed_at is not None and at - self.renewed_at > self.leased_s
 
     def beat(
-        self, kind: Kind, motive: Motive = Motive.REQUEST, facts: Mapping[str, PortFacts] = {}, forwards: bool = False
-    ) -> Beat:
+        self,
+        kind: MessageType,
+        motive: HandoverReason = HandoverReason.REQUEST,
+        facts: Mapping[str, PortFacts] = {},
+        forwards: bool = False,
+    ) -> Heartbeat:
         """Return the content of the next message.
 
         :param facts: what the agent knows of the ports, by name; ``forwards``: what it knows of the kernel.
         """
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
         left_s = self.restart.told_left_s(kind, self.renewed_at if holds else None)
-        return Beat(
+        return Heartbeat(
             kind=kind,
             role=self.role,
             term=self.term,
-            motive=Motive.RESTART if self.restart.agreed else motive,
+            motive=HandoverReason.RESTART if self.restart.agreed else motive,
             listening=self.phase is Phase.LISTENING,
             maintenance=self.maintenance,
             served=self.role is Role.ACTIVE and self.served(),
             synchronous=self.data.confirms(),
-            spread=kind is Kind.BEAT and bool(self._beat_paths()),
+            spread=kind is MessageType.BEAT and bool(self._beat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
             position=int(not self.behind),
@@ -346,12 +347,12 @@ class Core:
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an absence is told as such, not as loss
-        path.heard(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is Kind.BEAT else 0)
+        path.heard(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
         self.lan.heard(path.path.port, beat)
         self.arbiter.heard(beat.kind, event.echo_at)
-        if beat.kind is Kind.PROBE:
+        if beat.kind is MessageType.PROBE:
             self._peer_asked_at = self.now
-            self.do(Send(Kind.ANSWER, (event.path,)))
+            self.do(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
             return  # it shows that its path works, not that its sender lives: a guest may have withheld it until now
         if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
@@ -359,7 +360,7 @@ class Core:
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
-        if beat.kind is Kind.BEAT:
+        if beat.kind is MessageType.BEAT:
             self._keep_step()
         before, self.peer = self.peer, beat
         self.lan.take_macs()
@@ -380,7 +381,7 @@ class Core:
             if self.role is Role.PASSIVE:
                 knew, self.behind = self.behind, self.plan.data and not beat.synchronous
                 if self.behind and not knew:
-                    self.send(Kind.BEAT)  # the active gateway's commits wait for it to be known
+                    self.send(MessageType.BEAT)  # the active gateway's commits wait for it to be known
                 self.data.degraded_since = None
             self.passive.peer_passive_since = None
             self.passive.peer_lease_until = self.now + told_lease_s(beat)
@@ -419,7 +420,7 @@ class Core:
         if self.maintenance != event.on:
             self.maintenance = event.on
             self.note("maintenance", "info", "Maintenance has begun" if event.on else "Maintenance has ended")
-            self.send(Kind.BEAT)
+            self.send(MessageType.BEAT)
 
     # What the roles do ----------------------------------------------------------------------------------
 
@@ -442,7 +443,7 @@ class Core:
         self.count_probes_anew()
         self.note("passive", "warning" if not keep_handover else "info", f"Became passive: {why}", evidence)
         if not keep_handover:
-            self.send(Kind.BEAT)
+            self.send(MessageType.BEAT)
 
     def count_probes_anew(self) -> None:
         """What was unanswered before says nothing of the peer as it is now."""
@@ -451,7 +452,7 @@ class Core:
 
     def claim(
         self, why: str, evidence: tuple[str, ...], term: Term | None = None, out_of_hold: bool = False,
-        released: bool = False, motive: Motive | None = None,
+        released: bool = False, motive: HandoverReason | None = None,
     ) -> None:
         """Become active.
 
@@ -476,7 +477,7 @@ class Core:
             self.preference.begin(motive)
         self.data.begin(term)
         self.active.claimed()
-        self.send(Kind.BEAT)
+        self.send(MessageType.BEAT)
         self.note("active", "info", f"Became active in term {term}: {why}", evidence)
         if not self.terms.on_disk(term):
             self.note("term_not_on_disk", "critical", f"Term {term} could not be written to disk beforehand")
@@ -564,14 +565,14 @@ class Core:
         """Return how many questions in a row must stay unanswered to look like silence."""
         to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
         lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
-        return judge.questions(lost, self.plan.timing.burst_probes)
+        return tables.questions(lost, self.plan.timing.burst_probes)
 
     def silence_words(self) -> str:
         if self.peer_at is None:
             return "it was never heard"
         return f"silent on all paths for {(self.now - self.peer_at) * 1000:.0f} ms"
 
-    def send(self, kind: Kind) -> None:
+    def send(self, kind: MessageType) -> None:
         self.do(Send(kind))
 
     def note(self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = ()) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from .model import Beat, Cause, Kind, Motive, Term, Word
+from .model import ArbiterReply, Cause, HandoverReason, Heartbeat, MessageType, Term
 
 Severity = Literal["info", "warning", "critical"]
 
@@ -18,7 +18,7 @@ class Heard:
     """An authenticated, fresh message of the other gateway."""
 
     path: str
-    beat: Beat
+    beat: Heartbeat
     #: round trip measured with it, s, or None
     rtt_s: float | None = None
     #: a later message was heard before, on another path: only the path's evidence counts
@@ -96,7 +96,7 @@ class Refused:
 class FailoverRequested:
     """The active is asked to hand over."""
 
-    motive: Motive
+    motive: HandoverReason
 
 
 @dataclass(frozen=True)
@@ -202,7 +202,7 @@ class ArbiterAnswered:
     """
 
     turn: int
-    word: Word
+    word: ArbiterReply
     at: float
 
 
@@ -240,9 +240,9 @@ Event = (
 class Send:
     """Send a message on some paths, or on all (``paths`` empty)."""
 
-    kind: Kind
+    kind: MessageType
     paths: tuple[str, ...] = ()
-    motive: Motive = Motive.REQUEST
+    motive: HandoverReason = HandoverReason.REQUEST
 
 
 @dataclass(frozen=True)

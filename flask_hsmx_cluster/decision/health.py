@@ -53,7 +53,7 @@ class Health:
 
 
 @dataclass
-class MoveBrake:
+class FailoverDamping:
     """Keeps two gateways that are both flapping from throwing the role at each other."""
 
     wait_s: float = 0.0

@@ -1,4 +1,4 @@
-"""The words of the decision core: what a gateway is told, what it knows of the other, what it may hold.
+"""The values of the decision core: roles, terms, heartbeats, timing, and how late Linux ends a lease.
 
 All times are seconds of the boot clock (CLOCK_BOOTTIME), handed in as arguments.
 """
@@ -10,12 +10,35 @@ from enum import IntEnum
 from functools import cached_property
 from typing import NamedTuple, Protocol
 
-from .expiry import grace_s
-
+#: A renewal may reach the kernel so much later than it was decided, s.
+RENEWAL_LATE_S = 0.15
 #: A time that never comes, s.
 NEVER = float("inf")
 #: Why a gateway is passive until it has heard anything.
 JUST_STARTED = "has just started"
+
+
+# How late Linux removes an address whose lease has ended.
+# IPv4 (``check_lifetime``) and IPv6 (``addrconf_verify_rtnl``) each have one timer for all addresses. It is late for
+# one of two reasons:
+# - It pauses for a second after each run (``ADDRCONF_TIMER_FUZZ_MAX``). Any address that is added, renewed or expires
+#   causes a run, perhaps just before our lease ends.
+# - It is rounded up by at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), and again to a slot of the timer wheel. The slots grow
+#   with the lease.
+
+
+def kernel_late_s(lease_s: float) -> float:
+    """Return how long an address can outlast a lease of this length, s, with any ``CONFIG_HZ`` from 100 to 1000."""
+    if lease_s <= 13:
+        return 1.1  # the pause, and a slot of 80 ms at 100 Hz
+    if lease_s <= 32:
+        return 2.3  # a slot of 2.05 s at 250 Hz
+    return 5.4  # a slot of 5.12 s at 100 Hz
+
+
+def grace_s(lease_s: float) -> float:
+    """Return how long after the end of the other gateway's lease its addresses are certainly gone, s."""
+    return kernel_late_s(lease_s) + RENEWAL_LATE_S
 
 
 class Role(IntEnum):
@@ -36,7 +59,7 @@ class Phase(IntEnum):
     LEADING = 6  #: active
 
 
-class Kind(IntEnum):
+class MessageType(IntEnum):
     """Kind of a heartbeat message."""
 
     BEAT = 1  #: the regular heartbeat
@@ -49,7 +72,7 @@ class Kind(IntEnum):
     BYE = 8  #: this agent is about to stop
 
 
-class Motive(IntEnum):
+class HandoverReason(IntEnum):
     """Why a role is handed over."""
 
     REQUEST = 1  #: an operator asked for it
@@ -68,7 +91,7 @@ class ArbiterUse(IntEnum):
     REQUIRED = 2  #: where it does not answer, nobody serves
 
 
-class Word(IntEnum):
+class ArbiterReply(IntEnum):
     """What an arbiter says to a gateway that asks whether it may serve."""
 
     GRANTED = 1
@@ -163,7 +186,7 @@ class PortFacts(Protocol):
 
 
 @dataclass(frozen=True)
-class Beat:
+class Heartbeat:
     """The authenticated content of one heartbeat.
 
     :param listening: still in its boot hold.
@@ -178,10 +201,10 @@ class Beat:
     :param arbiter: how it uses an arbiter.
     """
 
-    kind: Kind
+    kind: MessageType
     role: Role
     term: Term = NO_TERM
-    motive: Motive = Motive.REQUEST
+    motive: HandoverReason = HandoverReason.REQUEST
     listening: bool = False
     maintenance: bool = False
     served: bool = False

@@ -5,12 +5,24 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from . import judge
+from . import tables
 from .active import GRANTED_WORDS, HANDOVER_MOST_S
 from .events import HandoverEnded, Release, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
-from .judge import Standing, Verdict
-from .model import JUST_STARTED, NEVER, REFUSED, Beat, Cause, CauseKind, Kind, Motive, Phase, Role, Term
+from .model import (
+    JUST_STARTED,
+    NEVER,
+    REFUSED,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    Phase,
+    Role,
+    Term,
+)
+from .tables import Standing, Verdict
 
 if TYPE_CHECKING:
     from .core import Core
@@ -48,7 +60,7 @@ CLONE_WORDS = "another machine with this gateway's identity is alive and could c
 
 
 @dataclass
-class Burst:
+class ProbeRound:
     """Direct probes on every path and of every address, a few milliseconds apart."""
 
     reason: str
@@ -62,7 +74,7 @@ class Burst:
 
 
 @dataclass
-class Hold:
+class LeaseWait:
     """The peer's heartbeats are gone, its kernel still answers."""
 
     since: float
@@ -83,13 +95,13 @@ class Passive:
         self.core = core
         self.listen_until = self.boot_until = listen_until
         self.adopting = adopting
-        self.burst: Burst | None = None
-        self.hold: Hold | None = None
+        self.burst: ProbeRound | None = None
+        self.hold: LeaseWait | None = None
         self.next_probe = core.began
         self.peer_lease_until = core.began
         #: since when both are passive and past their boot hold, boot time in s
         self.peer_passive_since: float | None = None
-        self.granted: Beat | None = None
+        self.granted: Heartbeat | None = None
         self.yield_until = self.ready_until = self.wait_until = -NEVER
         self.ask_listener_at = -NEVER  #: when the kernel of one that listens is asked again, boot time in s
         self.wait_told = False  #: that it waits has been told, in the present doubt
@@ -132,7 +144,7 @@ class Passive:
             and not core.peer_fresh()
         )
 
-    def heard(self, beat: Beat) -> None:
+    def heard(self, beat: Heartbeat) -> None:
         core = self.core
         if beat.role is Role.ACTIVE:
             self.granted = None
@@ -148,37 +160,37 @@ class Passive:
                 core.phase = Phase.FOLLOWING
             if core.why == JUST_STARTED:
                 core.why = f"{core.plan.peer_name} was active already"
-        if beat.kind is Kind.OFFER:
+        if beat.kind is MessageType.OFFER:
             self._answer_offer(beat)
-        elif beat.kind is Kind.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
+        elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
             self.ready_until = -NEVER
             self.granted = beat  # used once all that has come in is read: it may have been taken back since
-        elif beat.kind is Kind.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
+        elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
             self.begin_burst(f"{core.plan.peer_name} said that its agent stops", sure=True)
 
-    def _take(self, grant: Beat) -> None:
+    def _take(self, grant: Heartbeat) -> None:
         core = self.core
         self.granted = None
-        if grant.motive is Motive.HEALTH:
+        if grant.motive is HandoverReason.HEALTH:
             core.brake.moved(core.now, grant.causes)
-        elif grant.motive is not Motive.PREFERRED:
+        elif grant.motive is not HandoverReason.PREFERRED:
             core.brake.release(grant.causes)
         core.claim(
             GRANTED_WORDS[grant.motive],
             (
                 f"{core.plan.peer_name} released the addresses and passed term {grant.term}",
-                *((f"its health: {judge.in_words(grant.causes, core.plan)}",) if grant.causes else ()),
+                *((f"its health: {tables.in_words(grant.causes, core.plan)}",) if grant.causes else ()),
             ),
             released=True,
             motive=grant.motive,
         )
 
-    def _answer_offer(self, beat: Beat) -> None:
+    def _answer_offer(self, beat: Heartbeat) -> None:
         core = self.core
-        if beat.motive is Motive.RESTART:  # it is not asked to take over, but to wait
-            core.do(Send(Kind.READY, motive=Motive.RESTART))
+        if beat.motive is HandoverReason.RESTART:  # it is not asked to take over, but to wait
+            core.do(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
-        reason = judge.why_not_ready(
+        reason = tables.why_not_ready(
             beat.motive,
             frozenset(core.health.causes),
             beat.causes,
@@ -193,7 +205,7 @@ class Passive:
             reason = "the numbers of reigns are used up"
         if not reason:
             self.ready_until = core.now + HANDOVER_MOST_S
-        core.do(Send(Kind.NOT_READY if reason else Kind.READY, motive=beat.motive))
+        core.do(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
 
     def step(self) -> None:
         core = self.core
@@ -245,10 +257,10 @@ class Passive:
         mine = Standing(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
         theirs = Standing.of(core.peer, core.plan.peer)
         if core.peer.listening:
-            if core.now >= self.ask_listener_at and judge.goes_before_a_listener(mine, theirs):
+            if core.now >= self.ask_listener_at and tables.goes_before_a_listener(mine, theirs):
                 self.begin_burst(f"{core.plan.peer_name} has just started, and listens", sure=True, heard=True)
             return
-        winner = judge.both_passive_winner(mine, theirs)
+        winner = tables.both_passive_winner(mine, theirs)
         assert self.peer_passive_since is not None
         waited_s = core.now - self.peer_passive_since
         if winner == core.plan.node or waited_s > self.patience_s():
@@ -257,8 +269,8 @@ class Passive:
                 if winner == core.plan.node
                 else f"both gateways were passive, and {core.plan.peer_name} did not go first within {waited_s:.1f} s",
                 (
-                    f"health here: {judge.in_words(mine.causes, core.plan)}; there: "
-                    f"{judge.in_words(theirs.causes, core.plan)}",
+                    f"health here: {tables.in_words(mine.causes, core.plan)}; there: "
+                    f"{tables.in_words(theirs.causes, core.plan)}",
                     f"last terms: {mine.term} here, {theirs.term} there",
                 ),
             )
@@ -269,25 +281,25 @@ class Passive:
 
     def begin_burst(self, reason: str, sure: bool = False, heard: bool = False, anew: bool = False) -> None:
         core = self.core
-        self.burst = Burst(reason, core.now, sure, heard, anew, next_at=core.now)
+        self.burst = ProbeRound(reason, core.now, sure, heard, anew, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
         self._burst_step(self.burst)
 
-    def _burst_step(self, burst: Burst) -> None:
+    def _burst_step(self, burst: ProbeRound) -> None:
         core = self.core
         if burst.waits or core.now < burst.next_at:
             return
         questions = core.questions()
         if burst.sent < questions:
             burst.sent += 1
-            core.send(Kind.PROBE)
+            core.send(MessageType.PROBE)
             core.probe_addresses()
             last = burst.sent == questions
             burst.next_at = core.now + (self._tail_s() if last else core.plan.timing.burst_spacing_s)
         elif not burst.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
             burst.sent += 1
-            core.send(Kind.PROBE)
+            core.send(MessageType.PROBE)
             core.probe_addresses()
             burst.next_at = min(core.now + STALL_PROBE_EVERY_S, core.peer_at + core.stalls.dead_time_s())
         elif core.now > burst.next_at + ANSWERS_STALE_S and not burst.anew:
@@ -301,7 +313,7 @@ class Passive:
         slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
         return min(max(2 * slowest, TAIL_LEAST_S), TAIL_MOST_S)
 
-    def _judge(self, burst: Burst) -> None:
+    def _judge(self, burst: ProbeRound) -> None:
         core, timing = self.core, self.core.plan.timing
         if self.adopting is not None:
             self._adopt(burst)
@@ -321,7 +333,7 @@ class Passive:
             and core.now > core.restart.peer_until + core.restart.peer_grace_s()
             and any(port.carrier for port in core.ports.values())
         )
-        verdict = judge.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
+        verdict = tables.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
         barred = False
         if verdict in (Verdict.CLAIM, Verdict.DARE):
             consent = core.arbiter.consents()
@@ -371,16 +383,16 @@ class Passive:
             if core.now < core.arbiter.not_before() < self.wait_until:
                 self.wait_until = core.arbiter.not_before()
 
-    def _judge_listener(self, burst: Burst, readings: dict[str, Reading]) -> None:
+    def _judge_listener(self, burst: ProbeRound, readings: dict[str, Reading]) -> None:
         """The other gateway serves nobody, as it says itself, unless its kernel has kept the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
-        if judge.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
+        if tables.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
             core.claim(burst.reason, tuple(self._reading_words(name, one, burst) for name, one in readings.items()))
         else:
             self.ask_listener_at = core.now + TIE_PATIENCE_S
 
-    def _adopt(self, burst: Burst) -> None:
+    def _adopt(self, burst: ProbeRound) -> None:
         core = self.core
         term, self.adopting = self.adopting, None
         assert term is not None
@@ -409,9 +421,9 @@ class Passive:
     def begin_hold(self) -> None:
         core = self.core
         core.phase = Phase.HOLDING
-        self.hold = Hold(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
+        self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
 
-    def _hold_step(self, hold: Hold) -> None:
+    def _hold_step(self, hold: LeaseWait) -> None:
         core = self.core
         timing, questions = core.plan.timing, core.questions()
         if core.now < hold.next_probe:
@@ -459,7 +471,7 @@ class Passive:
         if core.now < hold.probed_at + every_s:
             hold.next_probe = hold.probed_at + every_s
             return
-        core.send(Kind.PROBE)
+        core.send(MessageType.PROBE)
         core.probe_addresses()
         hold.probed_at = core.now
         last = all(port.unanswered >= questions for port in readable)
@@ -487,7 +499,7 @@ class Passive:
         else:
             core.do(HandoverEnded(False, "This gateway does not wait for the other one", 0.0))
 
-    def _hold_pace_s(self, hold: Hold) -> float:
+    def _hold_pace_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
         if not 0 <= late_s < self.core.restart.peer_grace_s():
             return HOLD_PROBE_EVERY_S
@@ -523,11 +535,11 @@ class Passive:
             core.count_probes_anew()
             self.wait_until, self.wait_told = -NEVER, False
 
-    def _path_words(self, burst: Burst) -> list[str]:
+    def _path_words(self, burst: ProbeRound) -> list[str]:
         core = self.core
         return [f"{burst.sent} of {burst.sent} probes unanswered on {name}" for name in core.paths]
 
-    def _reading_words(self, name: str, reading: Reading, burst: Burst) -> str:
+    def _reading_words(self, name: str, reading: Reading, burst: ProbeRound) -> str:
         core = self.core
         address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
         return {

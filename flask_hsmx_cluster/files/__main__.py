@@ -1,5 +1,5 @@
 """``python -m flask_hsmx_cluster.files``: the process of files."""
 
-from .process import main
+from .worker import main
 
 main()

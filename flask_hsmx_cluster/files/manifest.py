@@ -14,8 +14,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from .declare import Tree
-from .exclude import excluder
+from .config import Tree, excluder
 
 #: A file that was changed within this time before it was read may change again without a trace in its times, ns.
 _UNSURE_NS = 50_000_000

@@ -19,12 +19,11 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError
-from ..network.clock import boot_time_s
-from . import plan as plans
-from .declare import Tree
-from .exclude import STAGING, TEMPORARY
-from .places import Places
+from ..linux.clock import boot_time_s
+from . import dry_run
+from .config import STAGING, TEMPORARY, Tree
 from .rsync import Source, pull
+from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
 #: What rsync ends with: all is well; some could not be read, or has just gone; some was not deleted.
@@ -49,7 +48,7 @@ class Stopped(ClusterError):
 
 
 @dataclass
-class Result:
+class PullResult:
     """How the last pass of a tree went.
 
     :param at: its end, boot time in s; ``seconds``: how long it took.
@@ -76,7 +75,7 @@ class Result:
     aside: str = ""
     host: str = ""
 
-    def remember(self, former: Result | None) -> None:
+    def remember(self, former: PullResult | None) -> None:
         """Take over from the pass before what this one has not looked at."""
         if former is None:
             return
@@ -88,7 +87,7 @@ class Result:
 
 
 @dataclass
-class Progress:
+class PullProgress:
     """How far a pass is. Of a whole pass all is known beforehand, of single files nothing is."""
 
     tree: str
@@ -107,7 +106,7 @@ class Puller:
     """
 
     def __init__(
-        self, rsync: str, places: Places, here: Callable[[str], int], ended: Callable[[str], None] = lambda _: None
+        self, rsync: str, places: StateFiles, here: Callable[[str], int], ended: Callable[[str], None] = lambda _: None
     ) -> None:
         self._rsync, self._places, self._here, self._ended = rsync, places, here, ended
         self._lock = threading.Condition()
@@ -122,8 +121,8 @@ class Puller:
         self._new: dict[str, dict[str, float]] = {}  # the last files that came under a new name, and when
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
-        self._under_way: dict[str, Progress] = {}
-        self.results: dict[str, Result] = {}
+        self._under_way: dict[str, PullProgress] = {}
+        self.results: dict[str, PullResult] = {}
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
         """Take over what is declared, and the role. Whatever is under way ends when this gateway is not passive."""
@@ -180,7 +179,7 @@ class Puller:
         while True:
             tree, paths, repair = self._next()
             name = tree.name
-            began, result = boot_time_s(), Result(whole=paths is None)
+            began, result = boot_time_s(), PullResult(whole=paths is None)
             try:
                 self._pass(tree, paths, repair, result)
             except Stopped:
@@ -208,7 +207,7 @@ class Puller:
                 paths = None
             if repair := paths is None and name in self._repair:
                 self._repair.discard(name)
-            self._under_way[name] = Progress(name)
+            self._under_way[name] = PullProgress(name)
             return self._trees[name], paths, repair
 
     def as_dict(self) -> dict[str, Any]:
@@ -222,7 +221,7 @@ class Puller:
 
     # -- one pass ---------------------------------------------------------------------------------------------
 
-    def _pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: Result) -> None:
+    def _pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
         failures = []
         for source in self._sources:
             try:
@@ -254,18 +253,18 @@ class Puller:
             raise ClusterError(f"{tree.path} cannot be written: {error.strerror}.",
                                "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
 
-    def _whole(self, tree: Tree, source: Source, repair: bool, result: Result) -> None:
+    def _whole(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         here, former = self._here(tree.name), self.results.get(tree.name)  # first: reading a tree writes its rules
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
         lines, named = self._dry_run(dry, tree, source, result)
-        since = boot_time_s() - plans.DELETIONS_WITHIN_S
+        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
-        plan = plans.planned(plans.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
-        if not plans.has_room(plan.size, _free(tree.path)):
+        plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
+        if not dry_run.has_room(plan.size, _free(tree.path)):
             raise ClusterError(f"There is no room for {plan.size:,} bytes of {tree.name}.", "Make room on the disk.")
         with self._lock:
-            asks = plans.asks_first(
+            asks = dry_run.asks_first(
                 plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
                 bool(former and former.asks),
             )  # fmt: skip
@@ -278,7 +277,7 @@ class Puller:
             self._note_new(tree, plan.coming)
         keeps = fresh and not (asks and tree.name in self._came)  # what comes now replaces nothing of our own
         aside = self._places.new_aside(tree.name) if keeps else None
-        if aside is not None and not _same_disk(tree.path, aside.parent) and not plans.has_room(
+        if aside is not None and not _same_disk(tree.path, aside.parent) and not dry_run.has_room(
             plan.replaced, _free(str(aside.parent))
         ):
             raise ClusterError(
@@ -305,7 +304,7 @@ class Puller:
                 else:  # that was somebody's will
                     self._deleted.pop(tree.name, None)
 
-    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: Result) -> tuple[list[str], set[str]]:
+    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> tuple[list[str], set[str]]:
         """Return what a dry run says, and the named files that were pulled meanwhile: they do not wait for it."""
         if tree.name in self._fresh:  # what they replace is to be kept aside
             return list(self._lines(dry)), set()
@@ -334,7 +333,7 @@ class Puller:
             self._lock.notify_all()
 
     def _deleted_lately(self, name: str) -> int:
-        since = boot_time_s() - plans.DELETIONS_WITHIN_S
+        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
         self._deleted[name] = [one for one in self._deleted.get(name, []) if one[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
@@ -342,19 +341,19 @@ class Puller:
         """Remember a few new names. A rotation makes files that go again at once: nobody is asked about these."""
         new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(tree.path, path))}
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda one: one[1])
-        self._new[tree.name] = dict(by_age[-plans.EVERYDAY :])
+        self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
 
-    def _some(self, tree: Tree, source: Source, paths: set[str], result: Result) -> None:
+    def _some(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         argv = pull(self._rsync, source, tree, *files, paths=True)
         self._note_new(tree, paths)
         self._carry_out(argv, tree, result, b"".join(os.fsencode(path) + b"\0" for path in sorted(paths)))
 
-    def _carry_out(self, argv: list[str], tree: Tree, result: Result, given: bytes = b"") -> None:
+    def _carry_out(self, argv: list[str], tree: Tree, result: PullResult, given: bytes = b"") -> None:
         try:
             with contextlib.closing(self._lines(argv, given, result)) as lines:
                 for line in lines:
-                    if (how_far := plans.progress(line)) is not None:
+                    if (how_far := dry_run.progress(line)) is not None:
                         self._arrived(tree, *how_far, result)
                     elif line.startswith("del.") and not line.endswith("/"):
                         result.deleted += 1
@@ -364,16 +363,16 @@ class Puller:
             _sweep(tree)  # on a full disk halves would be in the way of everything else
             raise
 
-    def _arrived(self, tree: Tree, files: int, size: int, result: Result) -> None:
+    def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
         """Take note of how far a pass is; more may come than was told beforehand."""
         result.files, result.size = files, size
         progress = self._under_way[tree.name]
         progress.files, progress.size = files, size
-        if not plans.has_room(0, _free(tree.path)):
+        if not dry_run.has_room(0, _free(tree.path)):
             raise ClusterError(f"The copy of {tree.name} was ended: the disk is nearly full.", "Make room on the disk.")
 
     def _lines(
-        self, argv: list[str], given: bytes = b"", result: Result | None = None
+        self, argv: list[str], given: bytes = b"", result: PullResult | None = None
     ) -> Generator[str, None, None]:
         """Yield what rsync says.
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from .declare import Tree
-from .exclude import STAGING, TEMPORARY
+from .config import STAGING, TEMPORARY, Tree
 
 #: A daemon's user, which is nobody of the system's.
 USER = "hsmx-cluster"

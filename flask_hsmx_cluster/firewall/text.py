@@ -1,80 +1,56 @@
-"""Rules as text: for nftables, for iptables, and the table that the agent keeps itself."""
+"""What is said of the firewall, for pages and command line alike."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from typing import Any
 
-from .rules import Address, Rule, Service, Use
-
-#: What the rules' comments say. No name is in them that somebody could choose.
-_COMMENTS = {
-    Use.SETTINGS: "cluster: settings and pairing",
-    Use.SSH: "cluster: files",
-    Use.RSYNC: "cluster: files",
-    Use.DATABASE: "cluster: database",
-    Use.HEARTBEATS: "cluster: heartbeats",
-    Use.CONNECTIONS: "cluster: connections of guests",
-}
-#: Name of the table of our own.
-TABLE = "hsmx_cluster_firewall"
+from ..translate import gettext as _
 
 
-def nftables(rules: Sequence[Rule]) -> str:
-    """Return commands for ``nft -f``: the rules come first in the chain ``input`` of Debian's ``inet filter``."""
-    lines = [
-        "# Rules for the other gateway, for `nft -f`. Change the names if your table or chain has others.",
-        "add table inet filter",
-        "add chain inet filter input",
-    ]
-    for rule in reversed(rules):  # each goes before the one above it
-        lines.append(
-            f"insert rule inet filter input {_family(rule.source)} saddr {rule.source} "
-            f'{rule.service.protocol} dport {rule.service.port} accept comment "{_COMMENTS[rule.service.use]}"'
-        )
-    return "\n".join(lines) + "\n"
+def use(rule: dict[str, Any]) -> str:
+    """Return what a port is for."""
+    return {
+        "ssh": _("Files, over ssh"), "rsync": _("Files, over an rsync daemon"),
+        "settings": _("Settings and pairing"), "database": _("Database"), "heartbeats": _("Heartbeats"),
+        "connections": _("Guests' connections (conntrackd)"),
+    }[rule["use"]]  # fmt: skip
 
 
-def iptables(rules: Sequence[Rule]) -> str:
-    """Return shell commands: each rule comes first in the chain INPUT."""
-    lines = ["# Rules for the other gateway, for a shell."]
-    for rule in reversed(rules):
-        program, length = ("iptables", 32) if rule.source.version == 4 else ("ip6tables", 128)
-        lines.append(
-            f"{program} -I INPUT -s {rule.source}/{length} -p {rule.service.protocol} --dport {rule.service.port} "
-            f'-m comment --comment "{_COMMENTS[rule.service.use]}" -j ACCEPT'
-        )
-    return "\n".join(lines) + "\n"
+def link(rule: dict[str, Any]) -> str:
+    """Return over which link a rule's packets come; empty if that is not known."""
+    return {"sync": _("synchronisation"), "backup": _("backup"), "service": _("service"), "": ""}[rule["link"]]
 
 
-def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
-    """Return the chain of our own table: what only the other gateway uses is closed for everybody else.
-
-    What one table accepts another one may still drop, so this one can close ports and never open any.
-    """
-    closed: dict[str, list[int]] = {}
-    for service in services:
-        if closes(service):
-            closed.setdefault(service.protocol, []).append(service.port)
-    found = sorted(set(sources), key=lambda one: (one.version, one))
-    let_in = [
-        f"        {family} saddr {{ {', '.join(map(str, some))} }} accept"
-        for family in ("ip", "ip6")
-        if (some := [one for one in found if _family(one) == family])
-    ]
-    dropped = [f"        {protocol} dport {{ {', '.join(map(str, some))} }} drop" for protocol, some in closed.items()]
-    return "\n".join([
-        "    chain only_the_other_gateway {",
-        "        type filter hook input priority filter; policy accept;",
-        '        iifname "lo" accept',
-        *let_in, *dropped,
-        "    }",
-    ])  # fmt: skip
+def versions(told: dict[str, Any]) -> str:
+    """Return for which firmware the rules are."""
+    own, peer = told["firmware"], told["peer_firmware"]
+    ports = {rule["use"]: rule["port"] for rule in told["services"] if rule["use"] in ("ssh", "rsync")}
+    if len(ports) > 1:
+        text = _("This gateway runs firmware %(own)s, the other one %(peer)s.", own=own, peer=peer) if peer else _(
+            "This gateway runs firmware %(own)s.", own=own)  # fmt: skip
+        return text + " " + _("Files need port %(rsync)s before 5.2.03, and port %(ssh)s from then on: keep both until "
+                              "both gateways are new. Then remove the rules for %(rsync)s.", **ports)  # fmt: skip
+    if not peer:
+        return _("These are the rules for firmware %(own)s on both gateways.", own=own)
+    return _("Both gateways speak alike: firmware %(own)s here, %(peer)s there.", own=own, peer=peer)
 
 
-def closes(service: Service) -> bool:
-    """Return whether our own table closes a port: conntrackd's has a table of its own."""
-    return service.only_peer and service.use is not Use.CONNECTIONS
+def table(told: dict[str, Any]) -> str:
+    """Return what the agent's own packet rules do; empty where there are none."""
+    return {
+        "off": "",
+        "kept": _("The agent's own packet rules close what only the other gateway uses for everybody else."),
+        "waits": _("The agent's own packet rules are not in place: there is no other gateway yet, or the kernel "
+                   "refused them (see the alarms)."),
+    }[told["table"]]  # fmt: skip
 
 
-def _family(address: Address) -> str:
-    return "ip" if address.version == 4 else "ip6"
+def closing(told: dict[str, Any]) -> str:
+    """Return what is to be said of a kernel whose rules close nothing, or cannot be read; empty if all is well."""
+    if told["closes"] is None:
+        return _("This gateway's packet rules could not be read, so they were not checked. Is Debian's nftables "
+                 "installed?")  # fmt: skip
+    if told["closes"]:
+        return ""
+    return _("No packet rule of this gateway closes anything: whoever reaches it may try these ports. A firewall that "
+             "drops what is not allowed, with the rules of this page in it, mends that.")  # fmt: skip

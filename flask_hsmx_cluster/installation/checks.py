@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from ..agent.config import AgentConfig
-from ..agent.data.links import link_addresses
 from ..config import ConfigVars
 from ..errors import AgentUnavailable, ClusterError, Finding
 from ..extension import agent_config, state
-from ..network.nftables import run
+from ..linux.nftables import run
 from ..replication import commands as database
-from ..services.declare import Statement
+from ..replication.manager import link_addresses
+from ..services.config import ServicesConfig
 from ..settings import model as settings
 from ..version import __version__
 from . import machine, unit
@@ -37,7 +37,7 @@ _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
 
 
 @dataclass(frozen=True)
-class Step:
+class CheckResult:
     """A step of the page that was looked at.
 
     :param title: its heading, with the number.
@@ -54,10 +54,10 @@ class Step:
 
 
 @dataclass
-class Report:
+class MachineReport:
     """What was looked at, in the order of the page."""
 
-    steps: list[Step] = field(default_factory=list)
+    steps: list[CheckResult] = field(default_factory=list)
 
     @property
     def failed(self) -> bool:
@@ -94,20 +94,20 @@ class Machine:
         return link_addresses(self.held, self.status["node"]["id"]) if self.held and self.status else []
 
 
-def check_machine() -> Report:
+def check_machine() -> MachineReport:
     """Look at everything that is set up. Features that are not are left out.
 
     :raises ConfigError: the app's configuration cannot work.
     """
     here = _ask(agent_config())
-    report = Report()
+    report = MachineReport()
     for key, (title, text, look) in STEPS.items():
         try:
             findings = look(here)
         except ClusterError as error:
             findings = [Finding(f"{key}_unknown", error.message, error.remedy)]
         if findings is not None:
-            report.steps.append(Step(key, title, text, tuple(findings)))
+            report.steps.append(CheckResult(key, title, text, tuple(findings)))
     return report
 
 
@@ -330,7 +330,7 @@ def _files(_here: Machine) -> Iterator[Finding]:
 
 
 def _services(here: Machine) -> Iterator[Finding]:
-    units = [one for one in Statement.from_json(here.config.services).services if one.unit]
+    units = [one for one in ServicesConfig.from_json(here.config.services).services if one.unit]
     if units and not machine.POLKIT.exists():
         yield Finding("polkit", f"{machine.POLKIT} is missing: the agent may not start the units of your services.",
                       INSTALL)  # fmt: skip

@@ -15,7 +15,7 @@ from ..translate import gettext as _
 from . import machine
 
 
-def _print_changes(setup: machine.Setup, as_json: bool) -> None:
+def _print_changes(setup: machine.Installer, as_json: bool) -> None:
     if as_json:
         return print_json({"changes": [vars(change) for change in setup.changes], "restart_web": setup.restart_web})
     for change in setup.changes:
@@ -33,7 +33,7 @@ def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> 
     """Install and start the agent's systemd unit, as root."""
     config = state().config
     found = click.get_current_context().find_object(ScriptInfo)
-    setup = machine.Setup(config)
+    setup = machine.Installer(config)
     setup.install(machine.site_of(config, found.app_import_path if found else None, environment_files), pppoe)
     _print_changes(setup, as_json)
     if not as_json and setup.restart_web:
@@ -47,7 +47,7 @@ def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> 
 @click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
 def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
     """Stop the agent and remove its systemd unit, as root."""
-    setup = machine.Setup(state().config)
+    setup = machine.Installer(state().config)
     setup.uninstall(purge, force)
     _print_changes(setup, as_json)
 

@@ -13,13 +13,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from .. import whole_file
-from ..agent.heartbeat.reign import LINK, SHARED_MEMORY
 from ..config import Config, ConfigVars
 from ..control import ControlClient
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
-from ..network.nftables import ToolFailed, run
-from ..network.ports import write_sysctl
+from ..linux import file_io
+from ..linux.file_io import LINK, SHARED_MEMORY
+from ..linux.nftables import ToolFailed, run
+from ..linux.ports import write_sysctl
 from . import unit
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
@@ -90,7 +90,7 @@ def flask_command() -> tuple[str, ...]:
     return (str(beside),) if beside.exists() else (sys.executable, "-m", "flask")
 
 
-class Setup:
+class Installer:
     """Does the work, and remembers what was done.
 
     :param config: the firmware's.
@@ -166,7 +166,7 @@ class Setup:
 
     def _demand_left(self) -> None:
         """Ask the agent or, once that is stopped, its store: without it a member could not write shared tables."""
-        from ..agent.node_store import FILE_NAME, NodeStore  # it takes a while to load
+        from ..agent.store.store import FILE_NAME, NodeStore  # it takes a while to load
 
         path = self._config.state_dir / FILE_NAME
         try:
@@ -259,7 +259,7 @@ class Setup:
             path.parent.mkdir(parents=True, exist_ok=True)
             if present is not None:
                 shutil.copy2(path, _former(path))
-            whole_file.write(path, text, mode=0o644)
+            file_io.write(path, text, mode=0o644)
         except OSError as error:
             raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
         self._note(str(path), "written" if present is None else f"renewed; the former one is {_former(path).name}")

@@ -1,1 +1,1 @@
-"""Hands on Linux: addresses and their leases, announcements and probes, ports, and what the wire says."""
+"""Only the former path of the frame builder. The Linux interfaces are in :mod:`..linux`."""

@@ -1,1 +1,1 @@
-"""Alarms and important events that reach somebody: what is said when, in which words, and how it is sent."""
+"""Notifications of alarms and events, by e-mail, syslog and webhook."""

@@ -15,10 +15,10 @@ from typing import Any
 
 from .. import logs
 from ..errors import ClusterError
-from ..settings.notify import Target
 from . import mail, syslog, webhook
+from .config import Target
 from .delivery import ALL_S, DeliveryFailed, PartlyDelivered
-from .texts import Message
+from .message import Message
 
 #: What a server's answers may take of the memory, bytes.
 MEMORY = 512 * 1024 * 1024

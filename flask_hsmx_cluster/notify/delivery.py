@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError
-from ..network.handshake import OLD_VERSION, why_failed
+from ..http_tls import OLD_VERSION, why_failed
 
 
 class _Connection(Protocol):

@@ -13,10 +13,10 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
-from ..settings.notify import Target, mail_server
-from . import texts
+from . import message as notify_message
+from .config import Target, mail_server
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, failure, said, trusting
-from .texts import Message
+from .message import Message
 
 #: Who we say that we are. Left to itself, smtplib asks the DNS for this machine's name, and waits.
 HELLO = "[127.0.0.1]"
@@ -76,14 +76,14 @@ def written(target: Target, message: Message) -> EmailMessage:
     mail = EmailMessage()
     mail["From"] = target.sender
     mail["To"] = ", ".join(target.recipients)
-    mail["Subject"] = texts.subject(message)
+    mail["Subject"] = notify_message.subject(message)
     mail["Date"] = formatdate(localtime=False)
     plain = "".join(sign for sign in message.news[0].id if sign.isascii() and sign.isalnum())
     mail["Message-ID"] = f"<{plain or 'test'}.{len(message.news)}@hsmx-cluster.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
     if message.severity == "critical":
         mail["Importance"] = "high"
-    mail.set_content(texts.body(message))
+    mail.set_content(notify_message.body(message))
     return mail
 
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from .news import News, at_least
+from .message import Notice, at_least
 
 #: What comes within this time, s, is told in one message.
 SETTLE_S = 3.0
@@ -59,7 +59,7 @@ class Limits:
 
 
 @dataclass
-class Said:
+class AlarmHistory:
     """What was said of an alarm.
 
     :param at: when, the last time.
@@ -67,7 +67,7 @@ class Said:
     :param again: how often it has come since without a word.
     """
 
-    news: News
+    news: Notice
     at: float
     open: bool = True
     again: int = 0
@@ -80,18 +80,18 @@ class PutOff:
     :param attempts: made for these alone.
     """
 
-    news: tuple[News, ...]
+    news: tuple[Notice, ...]
     recipients: tuple[str, ...]
     next_at: float
     attempts: int
 
 
 @dataclass
-class Voice:
+class TargetState:
     """One target's part: what it was told, what waits for it, and how it answers."""
 
-    said: dict[str, Said] = field(default_factory=dict)
-    waiting: list[News] = field(default_factory=list)
+    said: dict[str, AlarmHistory] = field(default_factory=dict)
+    waiting: list[Notice] = field(default_factory=list)
     present: set[str] = field(default_factory=set)
     dropped: int = 0
     failures: int = 0
@@ -128,7 +128,7 @@ class Voice:
         self._after_the_quiet(now, wall, limits)
         self._bound(now)
 
-    def tell(self, events: Iterable[News], now: float, limits: Limits) -> None:
+    def tell(self, events: Iterable[Notice], now: float, limits: Limits) -> None:
         """Have events told that are severe enough."""
         for one in events:
             if at_least(one.severity, limits.least):
@@ -176,8 +176,10 @@ class Voice:
                 del self.said[ident]
 
     def _say(self, kind: str, alarm: Alarm, now: float, wall: str, times: int = 1) -> None:
-        news = News(kind, alarm.ident, alarm.key, alarm.gateway, alarm.severity, alarm.text, alarm.remedy, wall, times)
-        self.said[alarm.ident] = Said(news, now)
+        news = Notice(
+            kind, alarm.ident, alarm.key, alarm.gateway, alarm.severity, alarm.text, alarm.remedy, wall, times
+        )
+        self.said[alarm.ident] = AlarmHistory(news, now)
         for at, one in enumerate(self.waiting):
             if one.ident == alarm.ident and one.kind == "raised":
                 if not at_least(one.severity, news.severity):  # with another id: the milder one may be on its way
@@ -185,7 +187,7 @@ class Voice:
                 return
         self._wait(news, now)
 
-    def _wait(self, news: News, now: float) -> None:
+    def _wait(self, news: Notice, now: float) -> None:
         if not self.waiting:
             self.waits_since = now
         self.waiting.append(news.named())
@@ -207,12 +209,12 @@ class Voice:
 
     # -- sending ----------------------------------------------------------------------------------------------
 
-    def due(self, now: float) -> tuple[News, ...]:
+    def due(self, now: float) -> tuple[Notice, ...]:
         """Return what is to be sent now, in one message; empty: nothing."""
         ripe = self.waiting and now >= self.next_at and now - self.waits_since >= SETTLE_S
         return tuple(self.waiting) if ripe else ()
 
-    def delivered(self, sent: Sequence[News], now: float, wall: str = "") -> None:
+    def delivered(self, sent: Sequence[Notice], now: float, wall: str = "") -> None:
         """Take note that a message has arrived. Of an alarm that ended while it was on its way the end is still due.
 
         :param wall: the present wall time, ISO.
@@ -232,7 +234,7 @@ class Voice:
         first, longest = RETRY_S
         self.next_at = now + min(longest, first * 2.0 ** min(self.failures - 1, 20))
 
-    def try_later(self, news: tuple[News, ...], to: tuple[str, ...], why: str, now: float, attempts: int = 0) -> None:
+    def try_later(self, news: tuple[Notice, ...], to: tuple[str, ...], why: str, now: float, attempts: int = 0) -> None:
         """Keep a message for the recipients who do not have it yet, or give them up.
 
         :param attempts: made for them alone so far.
@@ -260,7 +262,7 @@ class Voice:
         self.said = dict(map(lambda row: _said(row, now), list(ledger)[:MOST_SAID]))
         self.present = {ident for ident, said in self.said.items() if said.open}
 
-    def hand_over(self) -> list[News]:
+    def hand_over(self) -> list[Notice]:
         """Return what the other gateway is to tell instead of this one; what lasts it sees for itself."""
         return [one for one in self.waiting if one.kind not in ("raised", "reminder")]
 
@@ -293,25 +295,25 @@ class Voice:
         }
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any], now: float, passed_s: float) -> Voice:
+    def from_dict(cls, data: Mapping[str, Any], now: float, passed_s: float) -> TargetState:
         """Return what was kept.
 
         :param passed_s: since then, s.
         :raises KeyError, TypeError, ValueError, AttributeError: it cannot be read.
         """
-        voice = cls(waiting=[News.from_dict(one) for one in data["waiting"]][:MOST_WAITING], waits_since=now)
+        voice = cls(waiting=[Notice.from_dict(one) for one in data["waiting"]][:MOST_WAITING], waits_since=now)
         voice.dropped = int(data["dropped"])
         voice.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
         for one in data.get("put_off", ()):
-            news, to = tuple(map(News.from_dict, one["news"])), tuple(map(str, one["recipients"]))
+            news, to = tuple(map(Notice.from_dict, one["news"])), tuple(map(str, one["recipients"]))
             if news:
                 voice.try_later(news, to, voice.flaw, now, max(0, int(one["attempts"])))
         voice.adopt(data["said"], now - passed_s)
         return voice
 
 
-def _said(row: Mapping[str, Any], now: float) -> tuple[str, Said]:
-    news, age_s, again = News.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
+def _said(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:
+    news, age_s, again = Notice.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
     if not 0 <= age_s < 1e9 or not 0 <= again < 10**6:
         raise ValueError("no ledger")
-    return news.ident, Said(news, now - age_s, row["open"] is True, again)
+    return news.ident, AlarmHistory(news, now - age_s, row["open"] is True, again)

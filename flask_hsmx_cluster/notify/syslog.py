@@ -10,11 +10,10 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
-from ..settings.notify import Target, syslog_server
-from . import texts
+from . import message
+from .config import Target, syslog_server
 from .delivery import STEP_S, DeliveryFailed, failure
-from .news import News
-from .texts import Message
+from .message import Message, Notice
 
 #: Facility *daemon*, times eight.
 _FACILITY = 3 * 8
@@ -53,24 +52,24 @@ def send(target: Target, message: Message) -> str:
     return "It was sent. Over UDP nobody says whether it has arrived: look at the receiver."
 
 
-def written(news: News, gateway: str) -> bytes:
+def written(news: Notice, gateway: str) -> bytes:
     """Return one message of the protocol."""
     at, host, key = _word(news.at, 32), _word(gateway, 255), _word(news.key, 32)
     head = f"<{_priority(news)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _short(f"{head}\ufeff{texts.line(news)}")
+    return _short(f"{head}\ufeff{message.line(news)}")
 
 
-def written_locally(news: News) -> bytes:
+def written_locally(news: Notice) -> bytes:
     """Return one message as the C library writes it for this machine's own log, in local time."""
     try:
         at = datetime.fromisoformat(news.at).astimezone()
     except (ValueError, OverflowError):  # of another gateway
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
-    return _short(f"<{_priority(news)}>{moment} hsmx-cluster[{os.getpid()}]: {texts.line(news)}")
+    return _short(f"<{_priority(news)}>{moment} hsmx-cluster[{os.getpid()}]: {message.line(news)}")
 
 
-def _priority(news: News) -> int:
+def _priority(news: Notice) -> int:
     return _FACILITY + (_SEVERITY["info"] if news.kind == "over" else _SEVERITY[news.severity])
 
 

@@ -10,11 +10,11 @@ import ssl
 import time
 from typing import Any
 
-from ..network.http_body import read_body
-from ..settings.notify import Target, webhook
-from . import texts
+from ..http_tls import read_body
+from . import message as notify_message
+from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, failure, said, trusting
-from .texts import Message
+from .message import Message
 
 #: Of an answer that much is read, bytes.
 ANSWER_READ = 4096
@@ -60,8 +60,8 @@ def content(message: Message) -> dict[str, Any]:
         "gateway": message.gateway,
         "sent_at": message.at,
         "severity": message.severity,
-        "title": texts.subject(message),
-        "text": texts.body(message),
+        "title": notify_message.subject(message),
+        "text": notify_message.body(message),
         "dropped": message.dropped,
         "news": [
             {"id": one.id, "state": one.kind, "key": one.key, "alarm": one.ident, "gateway": one.gateway,

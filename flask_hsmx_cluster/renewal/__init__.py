@@ -1,1 +1,1 @@
-"""Renewing one gateway after the other: certificates, firmware, the extension itself. The passive one goes first."""
+"""Rolling renewal of certificates, firmware and this extension."""

@@ -13,7 +13,7 @@ from typing import Any
 
 from .. import logs
 from ..errors import ClusterError
-from .look import look
+from .probe import look
 
 #: What a server's answer may take of the memory, bytes.
 MEMORY = 512 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""What is known of a certificate. Pure: reading one from the wire is :mod:`.look`'s."""
+"""What is known of a certificate. Pure: reading one from the wire is :mod:`.probe`'s."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ MOST_AHEAD = 1000
 
 
 @dataclass(frozen=True)
-class Facts:
+class GatewayFacts:
     """What a gateway is now.
 
     :param boot: id of its boot: another one after each restart of the machine.
@@ -49,7 +49,7 @@ class Facts:
         return {**vars(self), "certificate": self.certificate and self.certificate.as_dict()}
 
     @classmethod
-    def from_dict(cls, data: Any) -> Facts:
+    def from_dict(cls, data: Any) -> GatewayFacts:
         """Return them from their dict form; what a later version adds is left out.
 
         :raises ValueError: they are malformed.
@@ -88,7 +88,7 @@ class Before:
     version: str
 
     @classmethod
-    def of(cls, facts: Facts) -> Before:
+    def of(cls, facts: GatewayFacts) -> Before:
         seen = facts.certificate
         return cls(
             facts.node_id, facts.name, facts.boot, seen.fingerprint if seen else "", seen.names if seen else (),
@@ -167,7 +167,7 @@ def _demand(fits: bool) -> None:
 
 
 @dataclass(frozen=True)
-class Step:
+class GuideStep:
     """One thing to do.
 
     :param node_id: on which gateway; for ``failover`` the one that becomes active.
@@ -182,7 +182,7 @@ class Step:
 
 
 @dataclass(frozen=True)
-class Progress:
+class GuideProgress:
     """How far a renewal is.
 
     :param first: id of the gateway that goes first.
@@ -190,7 +190,7 @@ class Progress:
     """
 
     first: str
-    steps: tuple[Step, ...]
+    steps: tuple[GuideStep, ...]
     renewed: frozenset[str]
 
     @property
@@ -202,7 +202,7 @@ class Progress:
         return any(step.key == "failover" and step.state == "now" for step in self.steps)
 
 
-def progress(guide: Guide, facts: Mapping[str, Facts], active: str | None, now: float) -> Progress:
+def progress(guide: Guide, facts: Mapping[str, GatewayFacts], active: str | None, now: float) -> GuideProgress:
     """Return how far it is.
 
     The passive gateway is the one to work on, whichever that is: if the role has moved by itself meanwhile, the order
@@ -220,13 +220,13 @@ def progress(guide: Guide, facts: Mapping[str, Facts], active: str | None, now: 
     moved = len(renewed) == 2 or (first in renewed and active == first)
     steps = (
         *_on(guide.kind, begun[first], facts.get(first), True, now),
-        Step("failover", first, "done" if moved else "now" if first in renewed else "next"),
+        GuideStep("failover", first, "done" if moved else "now" if first in renewed else "next"),
         *_on(guide.kind, begun[second], facts.get(second), moved, now),
     )
-    return Progress(first, steps, renewed)
+    return GuideProgress(first, steps, renewed)
 
 
-def _on(kind: Kind, before: Before, facts: Facts | None, turn: bool, now: float) -> Iterator[Step]:
+def _on(kind: Kind, before: Before, facts: GatewayFacts | None, turn: bool, now: float) -> Iterator[GuideStep]:
     """Yield the steps on one gateway.
 
     That something is installed is known only once it is in force, hence after the reboot.
@@ -238,17 +238,17 @@ def _on(kind: Kind, before: Before, facts: Facts | None, turn: bool, now: float)
     done = _is_renewed(kind, before, facts, now)
     note = _note(kind, facts, new, now) if turn and restarted and not done else ""
     through = restarted and note != "same"
-    yield Step("install", node, "done" if new else waits, "same" if note == "same" else "")
+    yield GuideStep("install", node, "done" if new else waits, "same" if note == "same" else "")
     if kind != "extension":
-        yield Step("reboot", node, "done" if through else waits)
-    yield Step("seen", node, "done" if done else _state(turn and through), "" if note == "same" else note)
+        yield GuideStep("reboot", node, "done" if through else waits)
+    yield GuideStep("seen", node, "done" if done else _state(turn and through), "" if note == "same" else note)
 
 
 def _state(now: bool) -> State:
     return "now" if now else "next"
 
 
-def _note(kind: Kind, facts: Facts | None, new: bool, now: float) -> str:
+def _note(kind: Kind, facts: GatewayFacts | None, new: bool, now: float) -> str:
     """Return why a gateway that was restarted is not renewed yet."""
     if kind == "extension" or facts is None:
         return ""
@@ -260,11 +260,11 @@ def _note(kind: Kind, facts: Facts | None, new: bool, now: float) -> str:
     return "" if validity == "valid" else validity
 
 
-def _has_restarted(kind: Kind, before: Before, facts: Facts | None) -> bool:
+def _has_restarted(kind: Kind, before: Before, facts: GatewayFacts | None) -> bool:
     return facts is not None and (kind == "extension" or facts.boot != before.boot)
 
 
-def _has_changed(kind: Kind, before: Before, facts: Facts | None) -> bool:
+def _has_changed(kind: Kind, before: Before, facts: GatewayFacts | None) -> bool:
     if facts is None:
         return False
     if kind == "certificate":
@@ -272,13 +272,15 @@ def _has_changed(kind: Kind, before: Before, facts: Facts | None) -> bool:
     return facts.firmware != before.firmware if kind == "firmware" else facts.version != before.version
 
 
-def _is_renewed(kind: Kind, before: Before, facts: Facts | None, now: float) -> bool:
+def _is_renewed(kind: Kind, before: Before, facts: GatewayFacts | None, now: float) -> bool:
     if facts is None or not _has_restarted(kind, before, facts) or not _has_changed(kind, before, facts):
         return False
     return kind != "certificate" or (facts.certificate is not None and facts.certificate.validity(now) == "valid")
 
 
-def checks(kind: Kind, target: Facts | None, other: Facts, before: Sequence[Before], now: float) -> Iterator[Finding]:
+def checks(
+    kind: Kind, target: GatewayFacts | None, other: GatewayFacts, before: Sequence[Before], now: float
+) -> Iterator[Finding]:
     """Yield what speaks against a fail-over now; what blocks forbids it.
 
     :param target: the gateway that would become active; None: nothing is known of it.
@@ -295,7 +297,7 @@ def checks(kind: Kind, target: Facts | None, other: Facts, before: Sequence[Befo
         yield from _check_versions(target, other)
 
 
-def _check_certificate(target: Facts, before: Sequence[Before], now: float) -> Iterator[Finding]:
+def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: float) -> Iterator[Finding]:
     name, seen = target.name, target.certificate
     if not target.https:
         yield Finding("renewal_unstated", f"Which certificate {name} shows is not known: its HTTPS port is not stated.",
@@ -319,7 +321,7 @@ def _check_certificate(target: Facts, before: Sequence[Before], now: float) -> I
                           "Is it the new one?", blocking=False)  # fmt: skip
 
 
-def _check_versions(target: Facts, other: Facts) -> Iterator[Finding]:
+def _check_versions(target: GatewayFacts, other: GatewayFacts) -> Iterator[Finding]:
     common = min(target.protocol, other.protocol)
     if common < max(target.protocol_least, other.protocol_least):
         yield Finding(

@@ -1,1 +1,1 @@
-"""One database for two gateways, over PostgreSQL's logical replication: what is shared, and how it is kept as one."""
+"""Database replication, by PostgreSQL's logical replication."""

@@ -1,5 +1,5 @@
 """``python -m flask_hsmx_cluster.replication``: the replicator."""
 
-from .process import main
+from .worker import main
 
 main()

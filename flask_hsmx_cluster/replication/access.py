@@ -18,13 +18,21 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from .. import memory_file
 from ..errors import RequestRefused
-from .database import CONNECT_TIMEOUT_S, Connection, DatabaseFailure, failures, one
+from ..linux import file_io
+from .catalog import shared_tables
+from .connections import (
+    CONNECT_TIMEOUT_S,
+    Connection,
+    DatabaseFailure,
+    data_file,
+    failures,
+    fetch_one,
+    read_file,
+    write_file,
+)
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATIONS, SCHEMA
-from .rows import identifiers
-from .server_files import data_file, read_file, write_file
-from .tables import shared_tables
+from .row_sql import identifiers
 
 #: The other gateway's certificate, in the data directory.
 PEER_CERTIFICATE = "hsmx_cluster_peer.crt"
@@ -120,7 +128,7 @@ def drop_access(connection: Connection) -> None:
     """
     write_access(connection, ())
     with failures("The other gateway's access cannot be dropped"):
-        if one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
+        if fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
             connection.execute(sql.SQL("ALTER ROLE {} PASSWORD NULL").format(sql.Identifier(PEER_ROLE)))
     _end_sessions(connection, ())
 
@@ -196,7 +204,7 @@ def _rules(database: str, allowed: Sequence[Address]) -> Iterator[_Rule]:
 
 
 def _hba(connection: Connection) -> tuple[str, bytes]:
-    path = str(one(connection, "SHOW hba_file"))
+    path = str(fetch_one(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
         raise RequestRefused(f"{path} does not exist.", "See PostgreSQL's setting hba_file.")
@@ -271,7 +279,7 @@ def grant_shared(connection: Connection) -> None:
         tables = shared_tables(connection, PUBLICATIONS).values()
         rights = [(sql.SQL("SELECT ({})" if each.local else "SELECT").format(identifiers(each.columns)),
                    each.identifier) for each in tables]
-        if one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
+        if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
             rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _OF_PEER.items()]
         for right, table in rights:
             connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(right, table, peer))
@@ -327,7 +335,7 @@ def pin_certificate(connection: Connection, pem: str) -> str:
 @lru_cache(maxsize=4)  # each is kept open for good: a certificate changes seldom
 def pin_here(pem: str) -> str:
     """Return a path by which this process, and nobody else, reads a certificate."""
-    descriptor = memory_file.create("peer-certificate")
+    descriptor = file_io.create("peer-certificate")
     os.write(descriptor, pem.encode())
     return f"/proc/self/fd/{descriptor}"
 

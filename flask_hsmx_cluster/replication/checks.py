@@ -1,27 +1,30 @@
-"""What is looked at again and again while two gateways share their data: what a migration, an operator or a full disk
-may have done to it.
+"""Periodic checks of the shared tables, for example after a migration.
 
 Findings become alarms: a blocking one is critical.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import logging
+import threading
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from psycopg import sql
 
-from ..errors import Finding, blocking_first
-from . import access, aside, catalogue, channel, followed, requirements
-from .database import Connection, failures, one
-from .failure import failure_in
-from .guard import unguarded
-from .layout import differences
+from ..errors import ClusterError, Finding, blocking_first
+from ..logs import Trouble
+from . import access, requirements, subscriptions, table_checks
+from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
+from .connections import Connection, connect, failure_in, failures, fetch_one, remedy_for
 from .names import PUBLICATIONS, SCHEMA
-from .rows import Rows
+from .quarantine import archived_copies
+from .row_sql import Rows
 from .scope import Scope
 from .table_checks import check_tables
-from .tables import SchemaMismatch, SharedTable, counterparts, published, shared_tables
+from .table_schema import differences
+from .write_fence import unguarded
 
 #: Of what may be kept for an absent gateway, this much has been used when the alarm is raised, and raised again.
 WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
@@ -31,12 +34,12 @@ DISK_LEAST, DISK_PART = 512 * 1024 * 1024, 0.05
 MOST_FINDINGS = 60
 #: So much of the server's log is searched for the reason of a worker's end, bytes.
 LOG_READ = 64 * 1024
-
 _SLOTS = b"""
 SELECT coalesce(wal_status, ''), safe_wal_size,
        (SELECT setting::bigint * 1024 * 1024 FROM pg_settings WHERE name = 'max_slot_wal_keep_size')
 FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -56,7 +59,7 @@ class Gateway:
 
 
 @dataclass
-class Result:
+class CheckReport:
     """What was found.
 
     :param done: what was mended, in words.
@@ -68,23 +71,23 @@ class Result:
     renew: bool = False
 
 
-def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> Result:
+def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> CheckReport:
     """Look at this gateway's database, and compare it with the active one's.
 
     :param peer: the active gateway's, if this one is passive and it can be reached.
     """
-    result = Result()
+    result = CheckReport()
     with failures("The shared tables cannot be looked at"):
-        declared, now = gateway.declared, catalogue.present(connection, gateway.declared)
+        declared, now = gateway.declared, table_checks.present(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
-        result.findings += _columns_missing(catalogue.located(connection, declared), now)
+        result.findings += _columns_missing(table_checks.located(connection, declared), now)
         result.findings += requirements.durability(connection)
         result.findings += _being_copied(connection)
         result.findings += _kept(connection, gateway)
         result.findings += _disk(connection)
         missing = unguarded(connection, now)
-        result.renew = bool(missing or now != gateway.scope or channel.adjustments(connection, now))
+        result.renew = bool(missing or now != gateway.scope or subscriptions.adjustments(connection, now))
         if missing:
             result.done.append(f"the guard is put on {', '.join(missing)}")
     if peer is not None:
@@ -106,9 +109,9 @@ def compare(connection: Connection, peer: Connection, scope: Scope, name: str, p
     """
     with failures("The tables of both gateways cannot be compared"):
         sent = published(peer, PUBLICATIONS, scope)
-        declared = {(each.schema, each.table): each for each in catalogue.of_scope(scope)}
+        declared = {(each.schema, each.table): each for each in table_checks.of_scope(scope)}
         here = [declared.get((each.schema, each.table), replace(each, columns=None)) for each in sent]
-        return differences(catalogue.layouts(peer, sent), catalogue.layouts(connection, here), peer_name, name)
+        return differences(table_checks.layouts(peer, sent), table_checks.layouts(connection, here), peer_name, name)
 
 
 def require_same(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> None:
@@ -129,9 +132,9 @@ def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
 
     :return: what was done, in words.
     """
-    if not all(stream.enabled for stream in channel.streams(connection)):
+    if not all(stream.enabled for stream in subscriptions.streams(connection)):
         return []  # a rejoin is under way, or to come
-    anew = followed.fetch_anew(connection, shared_tables(peer, PUBLICATIONS).values())
+    anew = subscriptions.fetch_anew(connection, shared_tables(peer, PUBLICATIONS).values())
     return [f"{', '.join(anew)}: made anew on the active gateway, and fetched again"] if anew else []
 
 
@@ -143,9 +146,9 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
     :return: what was done, in words.
     """
     done = []
-    for stream in channel.streams(connection):
-        subscribed = channel.subscribed(connection, stream.name)
-        sent = shared_tables(peer, channel.TAKES[stream.name])
+    for stream in subscriptions.streams(connection):
+        subscribed = subscriptions.subscribed(connection, stream.name)
+        sent = shared_tables(peer, subscriptions.TAKES[stream.name])
         new = [one for name, one in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_shared(scope, one) for one in new):
             continue
@@ -158,7 +161,7 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
                     sql.Identifier(stream.name)
                 )
             )
-            followed.note(connection, new)
+            subscriptions.note(connection, new)
         done.append(f"{', '.join(each.name for each in new)}: being copied, and followed afterwards")
     return done
 
@@ -176,13 +179,13 @@ def _empty(connection: Connection, table: SharedTable) -> None:
         connection.execute("SET LOCAL session_replication_role = replica")
         if connection.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))).fetchone() is None:
             return
-        aside.keep(connection, [(table.schema, table.name)], aside.now(connection))
+        archived_copies.keep(connection, [(table.schema, table.name)], archived_copies.now(connection))
         connection.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 
 def _being_copied(connection: Connection) -> Iterator[Finding]:
-    for subscription in channel.TAKES:
-        for name, copied in channel.subscribed(connection, subscription).items():
+    for subscription in subscriptions.TAKES:
+        for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
                 yield Finding(
                     "table_copying",
@@ -205,7 +208,7 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
 
 def _kept(connection: Connection, gateway: Gateway) -> Iterator[Finding]:
     """Is the log that is kept for the other gateway near its bound?"""
-    names = [channel.slot_of(name, gateway.peer_id) for name in channel.subscriptions(gateway.scope)]
+    names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
     for status, left, most in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
         if finding := wal_finding(status, left, most, gateway.peer_name):
             yield finding
@@ -234,7 +237,7 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
 
 
 def _disk(connection: Connection) -> Iterator[Finding]:
-    found = catalogue.disk(connection)
+    found = table_checks.disk(connection)
     if found is not None and found[0] < max(DISK_LEAST, DISK_PART * found[1]):
         yield Finding(
             "database_disk", f"Only {found[0] // 10**6} MB are free on the disk of this gateway's database.",
@@ -249,15 +252,77 @@ def last_failure(connection: Connection) -> str:
 
     No catalogue tells it. The log is what each of the server's processes has as its standard error, if that is a file.
     """
-    file = one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
-    size = one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
+    file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
+    size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
     if not size:  # a pipe, a socket, the journal
         return ""
-    data = one(connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - LOG_READ), LOG_READ)
+    data = fetch_one(connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - LOG_READ), LOG_READ)
     return failure_in(bytes(data).decode(errors="replace"))
 
 
-def as_dict(result: Result) -> dict[str, object]:
+def as_dict(result: CheckReport) -> dict[str, object]:
     """Return the form that travels to the agent."""
     findings: Sequence[Finding] = result.findings
     return {"findings": [one.as_dict() for one in findings[:MOST_FINDINGS]], "done": result.done, "renew": result.renew}
+
+
+# The checks of :mod:`.checks` as a task, on a thread of its own: the other gateway may take long to answer.
+
+
+class Checking:
+    """Runs one check at a time.
+
+    :param open_connection: to this gateway's database.
+    """
+
+    def __init__(self, open_connection: Callable[[], Connection]) -> None:
+        self._open = open_connection
+        self._thread: threading.Thread | None = None
+        self._number = 0
+        self._absent = Trouble(log, "The other gateway's tables are compared again")
+        self._state: dict[str, Any] = {"number": 0, "findings": [], "done": [], "renew": False, "error": ""}
+
+    def state(self) -> dict[str, Any]:
+        """Return the last result; ``number`` counts them. ``error``: why there is none this time."""
+        return self._state
+
+    def begin(self, gateway: Gateway, peer_here: str) -> dict[str, Any]:
+        """Begin, unless it is under way; return the number that the result will have.
+
+        :param peer_here: how the active gateway's database is reached; "" if that is not to be asked.
+        """
+        if self._thread is None or not self._thread.is_alive():
+            self._number += 1
+            self._thread = threading.Thread(target=self._run, args=(gateway, peer_here), name="checks", daemon=True)
+            self._thread.start()
+        return {"number": self._number}
+
+    def _run(self, gateway: Gateway, peer_here: str) -> None:
+        found: dict[str, Any] = {**self._state, "renew": False}
+        try:
+            peer = self._peer(peer_here)
+            try:
+                with self._open() as connection:
+                    found = {**as_dict(look(connection, gateway, peer)), "error": ""}
+                    failure = last_failure(connection) if peer_here else ""
+                    found |= {"failure": failure, "failure_remedy": remedy_for(failure)}
+            finally:
+                if peer is not None:
+                    peer.close()
+        except ClusterError as error:
+            found["error"] = error.message
+        except Exception as error:
+            log.exception("The checks of the database have failed")
+            found["error"] = f"{error}"[:200]
+        self._state = {**found, "number": self._number}
+
+    def _peer(self, peer_here: str) -> Connection | None:
+        if not peer_here:
+            return None
+        try:
+            connection = connect(peer_here, "hsmx_cluster checks")
+        except ClusterError as error:
+            self._absent.failed(f"The other gateway's tables are not compared: {error.message}")
+            return None
+        self._absent.over()
+        return connection

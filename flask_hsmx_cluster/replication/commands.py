@@ -14,14 +14,13 @@ from sqlalchemy.engine import make_url
 from ..errors import ConfigError, Finding, RequestRefused
 from . import requirements, schema
 from .access import checked_addresses
-from .credentials import Credentials
-from .database import Connection, connect
-from .prepare import Preparation
+from .config import Credentials
+from .connections import Connection, connect
+from .prepare import Preparation, Removal
 from .prepare import prepare as prepare_server
-from .replicator import Replicator
+from .prepare import unprepare as unprepare_server
 from .scope import Scope
-from .unprepare import Removal
-from .unprepare import unprepare as unprepare_server
+from .worker import Replicator
 
 #: Where Debian's PostgreSQL has its Unix sockets, and the system's user that is its superuser.
 SOCKETS = "/var/run/postgresql"

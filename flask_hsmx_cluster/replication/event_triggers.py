@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from .database import Connection, one, table
+from .connections import Connection, fetch_one, table
 from .scope import Scope
 
 _HEAD: Final = """RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
@@ -291,7 +291,7 @@ def declare(connection: Connection, scope: Scope) -> None:
 def install(connection: Connection) -> None:
     """Make the event triggers, or bring them up to date. They are dropped with the cluster's schema."""
     connection.execute(_FUNCTIONS.encode())
-    if not one(connection, "SELECT 1 FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"):
+    if not fetch_one(connection, "SELECT 1 FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"):
         connection.execute(_ALTERED)
     present = {name for (name,) in connection.execute("SELECT evtname FROM pg_event_trigger")}
     for function, event in _TRIGGERS.items():

@@ -1,11 +1,12 @@
-"""Makes a stock PostgreSQL ready for two gateways, once per gateway, and says what it changed."""
+"""Prepares a stock PostgreSQL for two gateways, and takes that back."""
 
 from __future__ import annotations
 
 import datetime
+import json
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -20,10 +21,30 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
-from .access import Address, checked_addresses, checked_database, present_access, set_password, write_access
-from .credentials import Credentials
-from .database import CONNECT_TIMEOUT_S, Connection, DatabaseFailure, failures, one
+from .access import (
+    PEER_CERTIFICATE,
+    Address,
+    checked_addresses,
+    checked_database,
+    present_access,
+    remove_access,
+    set_password,
+    write_access,
+)
+from .config import Credentials
+from .connections import (
+    CONNECT_TIMEOUT_S,
+    Connection,
+    DatabaseFailure,
+    data_file,
+    failures,
+    fetch_one,
+    read_file,
+    remove_file,
+    write_file,
+)
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
+from .quarantine import archived_copies
 from .requirements import (
     RECEIVER_TIMEOUT,
     ROLE_SETTINGS,
@@ -37,12 +58,12 @@ from .requirements import (
     missing_role_settings,
     state,
 )
-from .server_files import data_file, read_file, write_file
-from .server_settings import alter
 
+#: In the data directory: by setting, its former value in ``postgresql.auto.conf``, null if it was not in there.
+FORMER = "hsmx_cluster_settings.json"
+_PRESENT = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
 #: How long the server may take to read its settings anew, s.
 RELOAD_TIMEOUT_S = 5.0
-
 # What each role may do. The agent's rights are explained in docs/database.md.
 _ROLES = {
     AGENT_ROLE: "LOGIN SUPERUSER",
@@ -51,6 +72,70 @@ _ROLES = {
     # A worker has to log in, and refuses tables with row security to whom it applies. Clients are let in by nothing.
     APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
 }
+
+
+# Settings of the PostgreSQL server that the cluster changes by ``ALTER SYSTEM``, and what they were before.
+
+
+def alter(connection: Connection, values: Mapping[str, str]) -> None:
+    """Set settings, and note first what they were."""
+    present, former = _present(connection), _former(connection)
+    _note(connection, {**{name: present.get(name) for name in values}, **former})
+    for name, value in values.items():
+        _set(connection, name, value)
+
+
+def restore(connection: Connection) -> dict[str, str]:
+    """Set back what the cluster has changed, and return it: the names, with the values that were in the file.
+
+    What replication slots of others need to be there when the server starts stays.
+    """
+    present, former = _present(connection), _former(connection)
+    if former:
+        _note(connection, former)
+    kept = (
+        {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
+    )
+    # Set while the gateway was in a cluster. Empty, it is what leaving has made of it.
+    if present.get("synchronous_standby_names") == "":
+        former["synchronous_standby_names"] = None
+    changed = {name: present[name] for name, value in former.items()
+               if name in present and present[name] != value and name not in kept}  # fmt: skip
+    for name in changed:
+        _set(connection, name, former[name])
+    return changed
+
+
+def _present(connection: Connection) -> dict[str, str]:
+    with failures("PostgreSQL's settings cannot be read"):
+        return dict(connection.execute(_PRESENT).fetchall())
+
+
+def _former(connection: Connection) -> dict[str, str | None]:
+    content = read_file(connection, data_file(connection, FORMER))
+    if content is not None:
+        return dict(json.loads(content))
+    present = _present(connection)
+    if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
+        return {}
+    # Version 0.1 has prepared this server and noted nothing: what is as it sets it is taken to be its own.
+    released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
+    return {name: None for name, value in released.items() if present.get(name) == value}
+
+
+def _note(connection: Connection, former: Mapping[str, str | None]) -> None:
+    path, content = data_file(connection, FORMER), json.dumps(former, indent=2).encode()
+    if read_file(connection, path) != content:
+        write_file(connection, path, content)
+
+
+def _set(connection: Connection, name: str, value: str | None) -> None:
+    setting = sql.Identifier(name)
+    with failures(f"{name} cannot be set"):
+        if value is None:
+            connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
+        else:
+            connection.execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(setting, sql.Literal(value)))
 
 
 @dataclass(frozen=True)
@@ -225,7 +310,7 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
     }
     for role, attributes in _ROLES.items():
         with failures(f"The role {role} cannot be made"):
-            good = one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
+            good = fetch_one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
             if good:
                 continue
             verb = "CREATE" if good is None else "ALTER"
@@ -245,10 +330,10 @@ def _role_settings(connection: Connection, changes: list[Change]) -> None:
 
 def _login(connection: Connection, database: str, stored: Credentials | None, changes: list[Change]) -> str:
     """Return the agent's connection string, with the stored password if that still works, else with a new one."""
-    sockets = str(one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
+    sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
     if not sockets.startswith("/"):
         raise DatabaseFailure("PostgreSQL has no Unix socket in a directory.", "Set unix_socket_directories.")
-    base = {"host": sockets, "port": one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
+    base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
     if stored is not None and _same(stored.dsn, base) and _works(stored.dsn):
         return stored.dsn
     password = secrets.token_urlsafe(32)
@@ -271,3 +356,72 @@ def _works(dsn: str) -> bool:
     except psycopg.OperationalError:
         return False
     return True
+
+
+# Takes back what :mod:`.prepare` has made of a PostgreSQL server. Interrupted, it is run again.
+
+
+@dataclass(frozen=True)
+class Removal:
+    """What was removed, or set back.
+
+    :param kept: schemas with copies of this gateway's former data; they belong to the database's owner now.
+    :param restart: PostgreSQL must be restarted to take its former settings.
+    """
+
+    removed: tuple[str, ...]
+    kept: tuple[str, ...]
+    restart: bool
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the form of ``--json``."""
+        return asdict(self)
+
+
+def unprepare(connection: Connection) -> Removal:
+    """Remove the cluster's roles, access, settings and certificates. The database is in no cluster any more.
+
+    :param connection: of a superuser, to the host's database, in autocommit mode.
+    :raises DatabaseFailure: the server refused; a later run goes on.
+    """
+    removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
+    if remove_access(connection):
+        removed.append("pg_hba.conf")
+    removed += (f"{name} = {value}" for name, value in restore(connection).items())
+    _wait_for_certificate(connection)
+    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, FORMER):  # the last one tells what is to be set back
+        if remove_file(connection, data_file(connection, name)):
+            removed.append(name)
+    restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
+    return Removal(tuple(removed), tuple(each.name for each in archived_copies.sets(connection)), restart)
+
+
+def _drop_role(connection: Connection, role: str) -> bool:
+    """Drop a role with its rights and sessions. Copies of former data, which it owns, go to the database's owner."""
+    with failures(f"The role {role} cannot be removed"):
+        if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
+            return False
+        owner = fetch_one(
+            connection, "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()"
+        )
+        name = sql.Identifier(role)
+        with connection.transaction():
+            connection.execute(sql.SQL("ALTER ROLE {} NOLOGIN").format(name))
+            connection.execute(sql.SQL("REASSIGN OWNED BY {} TO {}").format(name, sql.Identifier(owner)))
+            connection.execute(sql.SQL("DROP OWNED BY {}").format(name))
+            connection.execute(sql.SQL("DROP ROLE {}").format(name))
+        connection.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s", (role,))
+        return True
+
+
+def _wait_for_certificate(connection: Connection) -> None:
+    """Wait until the server uses its former certificate: without the one that it uses it would not start."""
+    with failures("PostgreSQL does not read its configuration anew"):
+        connection.execute("SELECT pg_reload_conf()")
+        deadline = time.monotonic() + RELOAD_TIMEOUT_S
+        while fetch_one(connection, "SHOW ssl_cert_file") == SERVER_CERTIFICATE:
+            if time.monotonic() > deadline:
+                raise DatabaseFailure(
+                    f"PostgreSQL still uses {SERVER_CERTIFICATE}.", "Remove ssl_cert_file from its configuration."
+                )
+            time.sleep(0.02)

@@ -6,8 +6,8 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from . import channel, followed, guard, synchrony
-from .database import Connection, DatabaseFailure, failures, one
+from . import commit_mode, subscriptions, write_fence
+from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .scope import Scope
 from .sequences import Sequences
@@ -51,7 +51,8 @@ _WRITERS = b"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client bac
 AND datname = current_database() AND pid <> pg_backend_pid()"""
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1"""
-# While no commit waits for it, the other gateway applies without flushing (:mod:`.pace`), and confirms only later.
+# While no commit waits for it, the other gateway applies without flushing (:mod:`.commit_mode`), and confirms only
+# later.
 _CONFIRMED = b"""SELECT FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
 WHERE slot_name = %s AND %s::pg_lsn < CASE WHEN current_setting('synchronous_standby_names') = ''
     THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END"""
@@ -109,7 +110,7 @@ def promote(
                 sequences.move(connection)
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
-        guard.grant(connection, term, until_s)
+        write_fence.grant(connection, term, until_s)
         return Fork(term, main, bulk, row[0] if row else NOWHERE)
 
 
@@ -126,17 +127,17 @@ def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
     :return: False if this gateway was not promoted yet: with the subscriptions their positions would be forgotten.
     """
     with failures("The take-over cannot be completed"):
-        if not one(connection, "SELECT hsmx_cluster.writable()"):
+        if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             return False
-        own_lsn = one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
+        own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
         if own_lsn and peer_id:
-            if one(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
+            if fetch_one(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
                 # The promotion did not wait for the disk, and no slot is moved past what is there.
                 connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
-            channel.advance_slots(connection, scope, peer_id, upto=own_lsn)
-        if channel.streams(connection):
-            followed.forget_incomplete(connection)
-        channel.forget_subscriptions(connection)
+            subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
+        if subscriptions.streams(connection):
+            subscriptions.forget_incomplete(connection)
+        subscriptions.forget_subscriptions(connection)
         return True
 
 
@@ -173,17 +174,17 @@ def demote(connection: Connection, patience_s: float) -> bool:
     :return: whether the other gateway had confirmed everything in time (if commits were synchronous at all).
     """
     with failures("The database cannot be made read-only"):
-        guard.revoke(connection)
+        write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, patience_s)
-        if synchrony.name(connection) and not orderly:
-            synchrony.set_name(connection, NOBODY)
+        if commit_mode.name(connection) and not orderly:
+            commit_mode.set_name(connection, NOBODY)
         deadline = time.monotonic() + END_MOST_S
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
             if time.monotonic() > deadline:
                 raise DatabaseFailure("A session does not end its transaction.", "See PostgreSQL's log.")
             time.sleep(LOOK_EVERY_S)
-        synchrony.set_name(connection, "")
+        commit_mode.set_name(connection, "")
         return orderly
 
 
@@ -194,7 +195,7 @@ def give_up(connection: Connection, patience_s: float) -> bool:
     no session has to end.
     """
     with failures("The database cannot be made read-only"):
-        guard.revoke(connection)
+        write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, patience_s)
         if not orderly:
             demote(connection, 0)

@@ -4,8 +4,8 @@ Three ways, for each of its streams of changes:
 
 * **resume**: nothing was written here that the active gateway lacks. It follows from the slot that was kept for it.
 * **replace**: something was (it is in quarantine by now), or the slot holds so much that applying it transaction by
-  transaction would take long, or it holds a change that cannot be applied (:mod:`.stall`). The touched rows are
-  replaced from a snapshot (:mod:`.replace`), and the changes are followed from there.
+  transaction would take long, or it holds a change that cannot be applied (:mod:`.subscriptions`). The touched rows are
+  replaced from a snapshot (:mod:`.row_resync`), and the changes are followed from there.
 * **compare**: a slot that would tell what was touched is lost, or one of the two went back in time. All rows are
   compared by digests, and those that differ are kept and replaced.
 
@@ -26,17 +26,25 @@ from uuid import uuid4
 import psycopg
 from psycopg import sql
 
-from . import channel, followed, lives
-from .changes import Changes, peek
-from .database import Connection, DatabaseFailure, failures, one
-from .gateways import SLOT_PATIENCE_S, Gateways, snapshot, wait_for_flush
+from . import subscriptions, timelines
+from .catalog import Name, SchemaMismatch, SharedTable, shared_tables
+from .connections import (
+    SLOT_PATIENCE_S,
+    Connection,
+    DatabaseFailure,
+    Gateways,
+    failures,
+    fetch_one,
+    snapshot,
+    wait_for_flush,
+)
 from .names import SUBSCRIPTION
 from .pgoutput import Decoder
 from .promotion import Fork
-from .quarantine import Kept, Slot, Source, keep
-from .replace import Replacement
+from .quarantine.store import Kept, Slot, Source, keep
+from .row_resync import Replacement
 from .scope import Scope
-from .tables import Name, SchemaMismatch, SharedTable, shared_tables
+from .slot_changes import Changes, peek
 
 Way = Literal["resume", "replace", "compare"]
 
@@ -59,7 +67,7 @@ _LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table
 
 
 @dataclass(frozen=True)
-class Step:
+class RejoinStep:
     """What a rejoin is doing, for the page: "this gateway ..."."""
 
     text: str
@@ -101,7 +109,7 @@ class _Branch:
 
 
 def rejoin(
-    gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[Step], None] = lambda _: None,
+    gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[RejoinStep], None] = lambda _: None,
     most_applied: int = MOST_APPLIED, patience_s: float = PATIENCE_S, stalled: Collection[str] = (),
 ) -> Rejoined:
     """Join the active gateway again. This gateway has no lease, no synchronous name and no running apply worker.
@@ -123,7 +131,7 @@ def rejoin(
 
 class _Rejoin:
     def __init__(
-        self, gateways: Gateways, scope: Scope, fork: Fork, progress: Callable[[Step], None], most_applied: int,
+        self, gateways: Gateways, scope: Scope, fork: Fork, progress: Callable[[RejoinStep], None], most_applied: int,
         patience_s: float, stalled: Collection[str],
     ) -> None:
         self._gateways, self._own, self._peer = gateways, gateways.own, gateways.peer
@@ -135,13 +143,13 @@ class _Rejoin:
         self._stalled = stalled
         self._branches = [
             _Branch(
-                name, channel.TAKES[name], channel.slot_of(name, gateways.peer_id),
-                channel.slot_of(name, gateways.own_id), fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
+                name, subscriptions.TAKES[name], subscriptions.slot_of(name, gateways.peer_id),
+                subscriptions.slot_of(name, gateways.own_id), fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
                 self._start(name, fork),
             )
-            for name in channel.subscriptions(scope)
+            for name in subscriptions.subscriptions(scope)
         ]  # fmt: skip
-        self._own_lsn = one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = False
         self._kept = self._replaced = 0
@@ -150,16 +158,16 @@ class _Rejoin:
         """Return where the active gateway's reign began, or where this one ceased to follow it, whichever is later."""
         column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
-        return str(one(self._own, query, fork.own_lsn))
+        return str(fetch_one(self._own, query, fork.own_lsn))
 
     def run(self) -> Rejoined:
         begun = time.monotonic()
-        channel.forget_half_forgotten(self._own)
+        subscriptions.forget_half_forgotten(self._own)
         # What a rejoin that did not end has left: the active gateway may have been promoted amid one.
         left_here, left_there = ({name for (name,) in each.execute(_LEFT)} for each in (self._own, self._peer))
-        lost_here = [branch for branch in self._branches if channel.lost(self._own, branch.own_slot)
+        lost_here = [branch for branch in self._branches if subscriptions.lost(self._own, branch.own_slot)
                      or left_there & {branch.subscription, _EVERYTHING}]
-        lost_there = [branch for branch in self._branches if channel.lost(self._peer, branch.peer_slot)
+        lost_there = [branch for branch in self._branches if subscriptions.lost(self._peer, branch.peer_slot)
                       or branch.subscription in left_here]
         back = self._went_back() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
@@ -175,7 +183,7 @@ class _Rejoin:
             self._quarantine([branch for branch in self._branches if branch not in unknown])
         self._own.execute(_MARK, ([each.subscription for each in remade],))
         for each in remade:
-            channel.remake_slot(self._peer, each.peer_slot)
+            subscriptions.remake_slot(self._peer, each.peer_slot)
         self._subscribe()
         ways: dict[str, Way] = {}
         for branch in self._branches:
@@ -191,7 +199,7 @@ class _Rejoin:
 
         A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
         """
-        streams = channel.streams(self._own)
+        streams = subscriptions.streams(self._own)
         return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
 
     def _never_followed(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
@@ -199,7 +207,7 @@ class _Rejoin:
 
         What was written into them before they were published is in no slot.
         """
-        unsure = followed.never(self._own, self._peer, tables)
+        unsure = subscriptions.never(self._own, self._peer, tables)
         if unsure:
             self._reasons.append(f"not followed yet when they parted: {', '.join(sorted(name for _, name in unsure))}")
         return unsure
@@ -207,24 +215,24 @@ class _Rejoin:
     def _went_back(self) -> bool:
         """Look whether either gateway is older than what the other one has of it, or positions mean nothing else."""
         ids = self._gateways
-        reasons = [lives.returned_older(self._own, branch.fork_lsn) for branch in self._branches]
+        reasons = [timelines.returned_older(self._own, branch.fork_lsn) for branch in self._branches]
         reasons += [
-            lives.went_back(self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION)
+            timelines.went_back(self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION)
             for branch in self._branches
         ]
-        reasons.append(lives.followed_older(self._own, self._peer))
+        reasons.append(timelines.followed_older(self._own, self._peer))
         here = next(filter(None, reasons), "")
-        positions = [(stream.origin_lsn, stream.name == SUBSCRIPTION) for stream in channel.streams(self._own)]
+        positions = [(stream.origin_lsn, stream.name == SUBSCRIPTION) for stream in subscriptions.streams(self._own)]
         positions += [(branch.start_lsn, False) for branch in self._branches]
-        reasons = [lives.went_back(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions]
-        reasons.append(lives.followed_older(self._peer, self._own))
+        reasons = [timelines.went_back(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions]
+        reasons.append(timelines.followed_older(self._peer, self._own))
         there = next(filter(None, reasons), "")
         if here:
             self._reasons.append(f"this gateway went back in time: {here}")
         if there:
             self._reasons.append(f"the active gateway went back in time: {there}")
-        streams = {stream.name for stream in channel.streams(self._own)}
-        if changed := bool(streams) and streams != set(channel.subscriptions(self._scope)):
+        streams = {stream.name for stream in subscriptions.streams(self._own)}
+        if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
             self._reasons.append("the shared tables are divided into other streams than before")
         return bool(here or there or changed)
 
@@ -235,22 +243,24 @@ class _Rejoin:
         """
         self._own.execute(_MARK, ([_EVERYTHING],))
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
-        lives.note(self._own, self._peer)
-        channel.forget_subscriptions(self._own)
+        timelines.note(self._own, self._peer)
+        subscriptions.forget_subscriptions(self._own)
         return self._branches
 
     def _quarantine(self, branches: Sequence[_Branch]) -> None:
-        self._progress(Step("looks for what the other gateway never had"))
+        self._progress(RejoinStep("looks for what the other gateway never had"))
         slots = [Slot(each.own_slot, each.publications, each.fork_lsn, self._own_lsn) for each in branches]
         kept: Kept = keep(self._own, self._source, slots)
         self._kept += kept.rows
 
     def _subscribe(self) -> None:
         """Make the subscriptions, disabled: their origins are to hold the positions. What is there reaches the peer."""
-        if channel.streams(self._own):  # made when its address, password or certificate was another
-            channel.reach_by(self._own, self._gateways.conninfo)
+        if subscriptions.streams(self._own):  # made when its address, password or certificate was another
+            subscriptions.reach_by(self._own, self._gateways.conninfo)
         else:
-            channel.subscribe(self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False)
+            subscriptions.subscribe(
+                self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
+            )
 
     def _join(self, branch: _Branch, keep_differences: bool, compare: bool) -> Way:
         """Bring one stream to where it can continue, and let it."""
@@ -258,7 +268,7 @@ class _Rejoin:
         ours = set(tables) | set(shared_tables(self._own, branch.publications))
         unsure = frozenset[Name]()
         if self._was_passive:  # nothing in them is its own
-            followed.fetch_anew(self._own, tables.values())
+            subscriptions.fetch_anew(self._own, tables.values())
         else:
             unsure = self._never_followed(tables.values())
         dirty = {(schema, name) for schema, name in self._own.execute(
@@ -289,14 +299,14 @@ class _Rejoin:
                     raise
                 way = "resume"  # the worker goes on trying, and its alarm tells the cause
         if way == "resume":
-            channel.advance_origin(self._own, branch.subscription, self._position(branch))
-        followed.note(self._own, tables.values())
+            subscriptions.advance_origin(self._own, branch.subscription, self._position(branch))
+        subscriptions.note(self._own, tables.values())
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return way
 
     def _stop(self, branch: _Branch) -> None:
         """End an apply worker that PostgreSQL has started by itself: only one session at a time moves the position."""
-        stream = next(each for each in channel.streams(self._own) if each.name == branch.subscription)
+        stream = next(each for each in subscriptions.streams(self._own) if each.name == branch.subscription)
         if not stream.enabled:
             return
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
@@ -309,8 +319,8 @@ class _Rejoin:
 
     def _position(self, branch: _Branch) -> str:
         """Return where the stream begins, or continues."""
-        origin = next(each.origin_lsn for each in channel.streams(self._own) if each.name == branch.subscription)
-        return str(one(
+        origin = next(each.origin_lsn for each in subscriptions.streams(self._own) if each.name == branch.subscription)
+        return str(fetch_one(
             self._peer,
             "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
             "WHERE slot_name = %s", origin, branch.start_lsn, branch.peer_slot,
@@ -318,7 +328,7 @@ class _Rejoin:
 
     def _backlog(self, branch: _Branch) -> int:
         position = self._position(branch)
-        return int(one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
+        return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
     def _snapshot(self, branch: _Branch, patience_s: float) -> Iterator[str]:
@@ -326,7 +336,7 @@ class _Rejoin:
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
         """
-        self._progress(Step("waits for open transactions of the active gateway", branch.subscription))
+        self._progress(RejoinStep("waits for open transactions of the active gateway", branch.subscription))
         with (
             snapshot(self._gateways, f"{branch.peer_slot}_snapshot", patience_s) as seen,
             self._peer.transaction(),
@@ -340,10 +350,12 @@ class _Rejoin:
     def _replace(
         self, branch: _Branch, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        copied = channel.subscribed(self._own, branch.subscription)  # a new table's own worker brings all its rows
+        copied = subscriptions.subscribed(
+            self._own, branch.subscription
+        )  # a new table's own worker brings all its rows
         sent = shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
-        self._progress(Step("replaces what was changed", branch.subscription))
+        self._progress(RejoinStep("replaces what was changed", branch.subscription))
         with _origin_session(self._own, branch.subscription), self._own.transaction():
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
@@ -377,7 +389,7 @@ class _Rejoin:
 
     def _wait_for_slot(self, slot: str) -> None:
         deadline = time.monotonic() + SLOT_PATIENCE_S
-        while one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
+        while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
                     f"The slot {slot} of the active gateway is in use by another connection.",
@@ -392,7 +404,7 @@ class _Rejoin:
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
                 (branch.own_slot,),
             )
-        channel.make_slots(self._own, self._scope, self._gateways.peer_id)
+        subscriptions.make_slots(self._own, self._scope, self._gateways.peer_id)
 
 
 @contextmanager

@@ -1,15 +1,18 @@
-"""What two gateways need of a PostgreSQL server: its settings, and what is looked at before anything is changed."""
+"""What the cluster needs of a PostgreSQL server, and the survey before forming."""
 
 from __future__ import annotations
 
+import errno
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
+from typing import Any, Final
 
-from ..errors import Finding
-from .access import Address, present_access
-from .database import Connection, failures, one
+from ..errors import Finding, blocking_first
+from . import table_checks
+from .access import Address, checked_addresses, present_access
+from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
 from .table_checks import check_scope, check_tables
@@ -18,12 +21,26 @@ LEAST_VERSION = 15
 PREPARE = "Run `flask cluster database prepare` as root on this gateway."
 #: How long a link address may take to answer, s.
 PROBE_TIMEOUT_S = 1.0
-
 #: Files in the data directory.
 SERVER_CERTIFICATE, SERVER_KEY = "hsmx_cluster_server.crt", "hsmx_cluster_server.key"
-
 # "May I speak TLS?" in PostgreSQL's protocol; the answer is one byte, "S" for yes.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
+#: More are not told: what is told travels in one message of the pairing.
+MOST_FINDINGS = 60
+#: A socket of this machine is there, or refuses, at once, s.
+_CONNECT_MOST_S: Final = 0.2
+_CONFIGURED: Final = b"""
+SELECT current_setting('listen_addresses'),
+       (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
+"""
+_RESTART: Final = "Restart PostgreSQL on this gateway: systemctl restart postgresql"
+#: By the state of ``listen_addresses``: why there is no socket, and what to do.
+_WHY: Final = {
+    "good": ("it was started before that address was there", _RESTART),
+    "waits": ("listen_addresses was changed, but PostgreSQL not restarted since", _RESTART),
+    "wrong": ("listen_addresses does not name it",
+              f"Run `flask cluster database prepare --listen {{}}` there. {_RESTART}"),
+}
 
 
 @dataclass(frozen=True)
@@ -154,7 +171,7 @@ def check(
     for look in (_settings, durability, _encoding, _roles, _access):
         findings += look(connection)
     for address in listen:
-        findings += _reached(address, int(one(connection, "SHOW port")))
+        findings += _reached(address, int(fetch_one(connection, "SHOW port")))
     findings += check_tables(connection, tables, declared)
     return [*findings, *(check_scope(connection, declared) if declared else ())]
 
@@ -162,7 +179,7 @@ def check(
 def check_server(connection: Connection) -> Iterator[Finding]:
     """Yield what no preparation can mend."""
     with failures("PostgreSQL cannot be asked what it is"):
-        name = str(one(connection, "SELECT version()"))
+        name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
             yield Finding("database_kind", f"The database is not PostgreSQL but {name[:60]!r}.", "Use PostgreSQL.")
             return
@@ -170,10 +187,10 @@ def check_server(connection: Connection) -> Iterator[Finding]:
             yield Finding("database_version", f"The database is {' '.join(name.split()[:2])}.",
                           f"Upgrade it to PostgreSQL {LEAST_VERSION} or newer.")
             return
-        if one(connection, "SELECT pg_is_in_recovery()"):
+        if fetch_one(connection, "SELECT pg_is_in_recovery()"):
             yield Finding("database_standby", "The database is a read-only copy of another one.",
                           "Give each gateway a PostgreSQL server of its own.")
-        if not one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
+        if not fetch_one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
             yield Finding("database_not_superuser", f"The role {connection.info.user} may not look at everything.",
                           "Connect as a superuser.")
 
@@ -196,7 +213,7 @@ def _settings(connection: Connection) -> Iterator[Finding]:
 def durability(connection: Connection) -> Iterator[Finding]:
     """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
-        if one(connection, "SELECT current_setting(%s)", name) == "off":
+        if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
             yield Finding(
                 "database_durability", f"{name} is off: a power failure may lose acknowledged writes, or the database.",
                 f"As the user postgres: ALTER SYSTEM SET {name} = on; then SELECT pg_reload_conf()", blocking=blocking)
@@ -271,3 +288,84 @@ def _reached(address: Address, port: int) -> Iterator[Finding]:
         return
     if answer != b"S":
         yield Finding("database_tls", f"PostgreSQL speaks no TLS on {address}.", PREPARE)
+
+
+# What a gateway tells of its database before it forms a cluster; nothing is changed.
+
+
+def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[str, Any]:
+    """Return what this gateway's database is, what it shares, and what keeps it from being half of two.
+
+    :param listen: own addresses on the links.
+    """
+    if findings := list(check_server(connection)):
+        return {**_identity(connection), "tables": {}, "shared_bytes": 0, "free_bytes": None,
+                "findings": [finding.as_dict() for finding in findings]}
+    with failures("The shared tables cannot be looked at"):
+        layouts = table_checks.declared_layouts(connection, scope)
+        tables = {
+            name: [declared, layouts[name].digest() if name in layouts else ""]
+            for name, declared in scope.digests().items()
+        }
+        size = table_checks.shared_bytes(connection, table_checks.present(connection, scope))
+        free = table_checks.free_bytes(connection)
+    findings = check(connection, scope.shared_names(), checked_addresses(listen), scope)
+    return {
+        **_identity(connection), "tables": tables, "shared_bytes": size, "free_bytes": free,
+        "findings": [finding.as_dict() for finding in blocking_first(findings)[:MOST_FINDINGS]],
+    }  # fmt: skip
+
+
+def _identity(connection: Connection) -> dict[str, Any]:
+    with failures("PostgreSQL cannot be asked what it is"):
+        system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
+        return {
+            "port": int(fetch_one(connection, "SHOW port")),
+            "version": connection.info.server_version,
+            "system": system,
+        }
+
+
+# Whether PostgreSQL listens on this gateway's addresses on the links. It opens its sockets only when it starts.
+
+
+def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
+    """Yield the addresses of this machine on which the other gateway finds no PostgreSQL, and why.
+
+    :param addresses: own ones on the links.
+    """
+    port = connection.info.port
+    for address in checked_addresses([one for one in addresses if _is_free(one, port) and _refuses(one, port)]):
+        with failures("It cannot be seen where PostgreSQL listens"):
+            present, waiting = connection.execute(_CONFIGURED).fetchone() or ("", None)
+        setting = listening(waiting or present, [address])
+        why, remedy = _WHY[state(setting, {setting.name: (present, waiting or "")})]
+        yield Finding(
+            "database_not_listening",
+            f"PostgreSQL does not listen on {address}, so the other gateway cannot follow this one there: {why}.",
+            remedy.format(address),
+        )
+
+
+def _is_free(address: str, port: int) -> bool:
+    """Return whether nobody listens there. It costs no connection, so it can be asked each second."""
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # connections that are there do not count
+        try:
+            probe.bind((address, port))
+        except OSError as error:
+            if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+                return False
+            raise
+    return True
+
+
+def _refuses(address: str, port: int) -> bool:
+    """Return whether a connection is refused: a container's server may listen there by a rule of the firewall."""
+    try:
+        socket.create_connection((address, port), _CONNECT_MOST_S).close()
+    except ConnectionRefusedError:
+        return True
+    except OSError:
+        return False
+    return False

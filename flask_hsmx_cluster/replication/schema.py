@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from psycopg import sql
 
-from . import event_triggers, identity, search_path
-from .database import Connection, DatabaseFailure, failures, one
+from . import event_triggers, replica_identity, search_path
+from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
-from .rows import identifiers
+from .row_sql import identifiers
 
 _TABLES = """
 CREATE SCHEMA hsmx_cluster;
@@ -147,7 +147,8 @@ _WALL_US = """pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
 # So a commit is content with the boot time that another one has just read, if more than 250 ms of the same lease were
 # left, and the wall clock says that it was at most 10 ms ago, which is as finely as boot time is told. It would be
 # wrong only if that clock were set back, after 240 ms or more without any commit or a restart of the server, by what
-# has passed since, to 10 ms. Whatever changes the lease forgets the reading (:mod:`.guard`); who has read just before
+# has passed since, to 10 ms. Whatever changes the lease forgets the reading (:mod:`.write_fence`); who has read just
+# before
 # keeps one of 10 ms at most, and none at all of a lease that was revoked. Each function that is called here takes a
 # thousandth of a small transaction, so there are few.
 _JUST_SEEN = f"""{_UNHINDERED} AND pg_catalog.abs({_WALL_US}
@@ -429,27 +430,27 @@ def version(connection: Connection) -> int:
     """Return the version of our schema that is there; 0 if none is."""
     if not installed(connection):
         return 0
-    return int(one(connection, "SELECT version FROM hsmx_cluster.node") or 1)
+    return int(fetch_one(connection, "SELECT version FROM hsmx_cluster.node") or 1)
 
 
 def node_id(connection: Connection) -> str:
     """Return the node id of the gateway for which our schema was made; "" if there is none."""
-    return str(one(connection, "SELECT node_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
+    return str(fetch_one(connection, "SELECT node_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
 
 def peer_id(connection: Connection) -> str:
     """Return the node id of the other gateway for which our schema was made; "" if there is none."""
-    return str(one(connection, "SELECT peer_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
+    return str(fetch_one(connection, "SELECT peer_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
 
 def installed(connection: Connection) -> bool:
     """Return whether our schema is there."""
-    return bool(one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", SCHEMA))
+    return bool(fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", SCHEMA))
 
 
 def remove(connection: Connection) -> None:
     """Drop our schema with all that is in it, guards included. Tables and functions are as they were again."""
     with failures("The cluster's tables cannot be removed"):
-        identity.reset(connection)
+        replica_identity.reset(connection)
         search_path.unpin(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

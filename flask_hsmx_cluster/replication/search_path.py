@@ -12,10 +12,10 @@ from typing import Final
 
 from psycopg import sql
 
-from .database import Connection, one
+from .catalog import Name, SharedTable
+from .connections import Connection, fetch_one
 from .names import APPLY_ROLE, SCHEMA
-from .rows import identifiers
-from .tables import Name, SharedTable
+from .row_sql import identifiers
 
 #: True for a schema ``n`` of the host's.
 OF_HOST: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
@@ -117,7 +117,7 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
 
 def of_table(connection: Connection, oid: int) -> list[str]:
     """Return the path of whoever writes a table: its owner's, its own schema, then all others of the host's."""
-    owner = one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
+    owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [name for (name,) in connection.execute(
         f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
         "ORDER BY n.oid <> c.relnamespace, 1".encode(), (oid,))]
@@ -136,7 +136,7 @@ def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[s
         path = identifiers([*of_table(connection, table), "pg_temp", SCHEMA])
         yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
         yield from _reload_indexes(connection, function)
-    if one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
+    if fetch_one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
         for (right,) in connection.execute(_DENIED.encode(), given).fetchall():
             yield sql.SQL("GRANT {} TO {}").format(sql.SQL(right), sql.Identifier(APPLY_ROLE))
 
@@ -160,6 +160,6 @@ def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]
 
 def _configured(connection: Connection, role: str) -> list[str]:
     """Return the search path with which a role's sessions begin."""
-    entries = _ENTRY.findall(one(connection, _CONFIGURED, role))
+    entries = _ENTRY.findall(fetch_one(connection, _CONFIGURED, role))
     names = (quoted.replace('""', '"') or plain.lower() for quoted, plain in entries)
     return [role if name == "$user" else name for name in names]

@@ -1,24 +1,31 @@
-"""What keeps the host's tables from being replicated, or would be missing after a fail-over."""
+"""Holds the scope against the database: finds its tables, and what keeps one from being replicated."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from psycopg import sql
 
 from ..errors import Finding
-from . import catalogue, identity, search_path
-from .database import Connection, failures, one
-from .layout import one_line
-from .names import SCHEMA
+from . import replica_identity, search_path
+from .catalog import Name, SharedTable, Wanted, describe, published
+from .connections import Connection, failures, fetch_one
+from .names import PUBLICATIONS, SCHEMA
 from .rules import Local, rule_for
 from .scope import Scope, TableScope
-from .tables import Name, SharedTable
+from .table_schema import ColumnLayout, Layout, one_line
 
+_HEIRS: Final = b"""
+SELECT pn.nspname::text, p.relname::text, n.nspname::text, c.relname::text FROM pg_inherits
+JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace pn ON pn.oid = p.relnamespace
+JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY 3, 4, inhseqno
+"""
 #: Tables that one finding names.
 NAMED_MOST: Final = 5
-
 #: Triggers that an apply worker runs too. Ours, and those of foreign keys, are known.
 _TRIGGERS: Final = b"""
 SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
@@ -42,6 +49,114 @@ ORDER BY 1, 2
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
 
 
+# A scope held against the database: where its tables are, how they look, how large they are.
+
+
+def of_scope(scope: Scope) -> list[Wanted]:
+    """Return the shared tables as they are declared."""
+    return [Wanted(each.schema, each.table, each.columns or None, each.rows, each) for each in scope.shared()]
+
+
+def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
+    """Return the shared tables that exist."""
+    return list(describe(connection, of_scope(scope)).values())
+
+
+def located(connection: Connection, scope: Scope) -> Scope:
+    """Return a scope whose tables have the schemas in which the host finds them, in the same order."""
+    places = search_path.locate(connection, [(each.schema, each.table) for each in scope.tables])
+    return Scope(tuple(replace(each, schema=places[each.schema, each.table][0]) for each in scope.tables))
+
+
+def present(connection: Connection, declared: Scope) -> Scope:
+    """Return what of a scope can be shared now.
+
+    Tables and columns that the host has not made yet are left out: a migration may come later than its firmware.
+    A partition is shared with its table, and a table that inherits like its parent, unless it is declared itself.
+    """
+    scope = located(connection, declared)
+    scope = Scope((*scope.tables, *_heirs(connection, scope)))
+    there = describe(connection, of_scope(scope))
+    partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
+    sent = {(each.schema, each.table): each.columns for each in published(connection, PUBLICATIONS)}
+    return Scope(tuple(
+        each if each.kind == "local" else _present(each, there[name], sent.get(name)) for each in scope.tables
+        if (name := (each.schema, each.table)) not in partitions and (each.kind == "local" or name in there)
+    ))
+
+
+def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+    children: dict[Name, list[Name]] = {}
+    for parent_schema, parent_name, schema, name in connection.execute(_HEIRS):
+        children.setdefault((parent_schema, parent_name), []).append((schema, name))
+    known, parents = {(each.schema, each.table) for each in scope.tables}, list(scope.shared())
+    for parent in parents:
+        for schema, name in children.get((parent.schema, parent.table), ()):
+            if (schema, name) not in known:
+                known.add((schema, name))
+                parents.append(replace(parent, schema=schema, table=name))
+                yield parents[-1]
+
+
+def _present(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
+    """Return a table's scope with the columns that it has now.
+
+    :param sent: the columns that are published, if it is. No other undeclared one is added: its values were not copied.
+    """
+    if not scope.columns or not {*scope.key, *sum(scope.mirrored, ())} <= set(table.every):
+        return scope  # Without a column that it needs, it cannot be shared at all: PostgreSQL says so.
+    added = [name for name in table.local if scope.local and name not in scope.local and (not sent or name in sent)]
+    return replace(scope, columns=(*table.columns, *added))
+
+
+def layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
+    """Return how tables look, by name; those that are not there are left out."""
+    return {layout.name: layout for layout in map(_layout, describe(connection, tables).values())}
+
+
+def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
+    """Return how the shared tables look, by the names under which they are declared."""
+    scope = located(connection, declared)
+    found = layouts(connection, of_scope(scope))
+    return {told.name: replace(found[real.name], name=told.name)
+            for told, real in zip(declared.tables, scope.tables, strict=True) if real.name in found}
+
+
+def _layout(table: SharedTable) -> Layout:
+    unique = (f"UNIQUE {index.definition}" for index in table.indexes if index.unique and not index.primary)
+    return Layout(
+        f"{table.schema}.{table.name}",
+        tuple(ColumnLayout(one_line(name), column.declared, name in table.columns, column.required, column.filled,
+                     column.generated) for name, column in table.every.items()),
+        () if table.by_whole_row else table.key,
+        tuple(sorted({one_line(each) for each in (*unique, *table.checks)})),
+        tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
+    )  # fmt: skip
+
+
+def shared_bytes(connection: Connection, scope: Scope) -> int:
+    """Return how large the shared tables are, with their indexes, bytes."""
+    oids = [relation.oid for table in tables_of(connection, scope) for relation in table.relations]
+    return int(
+        fetch_one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0
+    )
+
+
+def free_bytes(connection: Connection) -> int | None:
+    """Return how much is free where the server keeps its data, bytes; None if this process cannot see it."""
+    found = disk(connection)
+    return None if found is None else found[0]
+
+
+def disk(connection: Connection) -> tuple[int, int] | None:
+    """Return free and whole size of the disk with the server's data, bytes; None if this process cannot see it."""
+    try:
+        found = os.statvfs(str(fetch_one(connection, "SHOW data_directory")))
+    except OSError:
+        return None
+    return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
+
+
 def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope | None = None) -> Iterator[Finding]:
     """Yield what keeps shared tables from being replicated, or would make them a way to more rights.
 
@@ -49,7 +164,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with failures("The shared tables cannot be looked at"):
-        found = catalogue.tables_of(connection, catalogue.present(connection, scope))
+        found = tables_of(connection, present(connection, scope))
         relations = {(each.schema, each.name): each.oid for table in found for each in table.relations}
         places = search_path.locate(connection, [(each.schema, each.table) for each in scope.tables])
         yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
@@ -68,7 +183,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield what the host stores beside its scope, and so on one gateway only."""
     yield from declared.findings
     with failures("The database's tables cannot be looked at"):
-        known = {(each.schema, each.table) for each in catalogue.present(connection, declared).tables}
+        known = {(each.schema, each.table) for each in present(connection, declared).tables}
         unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
                    if (schema, name) not in known and not isinstance(rule_for(name), Local)]
         if unknown:
@@ -78,7 +193,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
                 f"No model or declaration names {', '.join(unknown[:NAMED_MOST])}{more}: these are not replicated.",
                 "Give HSMXCluster your models (metadata=Base.metadata), or declare each: scope={'name': 'shared'} or "
                 "'local'. A materialized view is local: refresh it on both gateways.", blocking=not declared.tables)
-        if one(connection, _LARGE_OBJECTS):
+        if fetch_one(connection, _LARGE_OBJECTS):
             yield Finding("database_large_objects", "The database has large objects. They are not replicated.",
                           "Store what both gateways need in columns of the type bytea.", blocking=False)
 
@@ -98,7 +213,7 @@ def _table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
         yield Finding("table_kind", f"{unlogged[0].schema}.{unlogged[0].name} is no ordinary, logged table.",
                       f"Declare {name} local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.")
         return
-    if table.by_whole_row and (columns := identity.left_out(connection, table)):
+    if table.by_whole_row and (columns := replica_identity.left_out(connection, table)):
         yield Finding(
             "table_identity",
             f"{name} has no usable key, and its column {columns[0]} is local, mirrored or generated: PostgreSQL cannot "
@@ -116,4 +231,4 @@ def _table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
                 "a fail-over.",
                 sql.SQL("Declare the column local, or: ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})").format(
                     table.identifier, sql.Identifier(column.name)).as_string(connection),
-                blocking=column.type.domain or one(connection, _LARGE_OBJECTS))
+                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS))

@@ -1,4 +1,4 @@
-"""Do both gateways have the same shared rows? Answered while writes go on.
+"""Compares the shared rows of both gateways while writes go on.
 
 Each table is walked in chunks of its key. The digest of a chunk is a sum over its rows, so their order does not matter,
 and one row costs each server one hash of its shared columns' text. Where two chunks differ their rows are compared,
@@ -9,19 +9,24 @@ unsettled; that is told apart.
 
 from __future__ import annotations
 
+import json
+import logging
+import threading
 import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Final
+from datetime import UTC, datetime
+from typing import Any, Final
 
 from psycopg import sql
 
-from . import channel
-from .database import Connection, DatabaseFailure, failures, one
-from .rows import Key, Rows, listed, row_text, text
+from ..errors import ClusterError
+from . import subscriptions as replication_subscriptions
+from .catalog import SharedTable, counterparts, shared_tables
+from .connections import Connection, DatabaseFailure, failures, fetch_one
+from .row_sql import Key, Rows, listed, row_text, text
 from .scope import Scope
-from .tables import SharedTable, counterparts, shared_tables
 
 #: Rows of one chunk.
 CHUNK: Final = 10_000
@@ -32,14 +37,20 @@ ROUNDS: Final = 8
 PAUSE_S: Final = 0.05
 #: How long the passive gateway gets to apply what the active one has written, s.
 APPLY_MOST_S: Final = 10.0
-
 #: Bytes of the log that the passive gateway lacks up to a position; None if nothing is kept for it yet.
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
-
 #: Digest of rows by their key.
 Digests = dict[Key, int]
+log = logging.getLogger(__name__)
+#: Keys shown of each table that differs.
+KEYS_SHOWN = 20
+#: Characters shown of each part of a key, and bytes of JSON of all keys: they travel in each look at the database.
+KEY_CHARACTERS = 80
+KEYS_BYTES = 100_000
+#: The time that is left is not told before this time, s: nothing can be said of it yet.
+LEFT_AFTER_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -59,7 +70,7 @@ class Digest:
 
 
 @dataclass(frozen=True)
-class Progress:
+class VerifyProgress:
     """How far a comparison has come.
 
     :param rows: rows of this table that are compared.
@@ -100,7 +111,7 @@ class TableResult:
 
 
 @dataclass(frozen=True)
-class Result:
+class VerifyResult:
     """The comparison of all shared tables."""
 
     tables: tuple[TableResult, ...]
@@ -113,8 +124,8 @@ class Result:
 
 def verify(
     active: Connection, passive: Connection, scope: Scope, passive_id: str, *,
-    progress: Callable[[Progress], None] = lambda _: None, chunk: int = CHUNK,
-) -> Result:
+    progress: Callable[[VerifyProgress], None] = lambda _: None, chunk: int = CHUNK,
+) -> VerifyResult:
     """Compare the shared tables of both gateways.
 
     :param active: where writes go on. Both connections in autocommit mode and used by nobody else meanwhile.
@@ -124,9 +135,9 @@ def verify(
     :raises SchemaMismatch: the passive one lacks a table or column.
     """
     begun = time.monotonic()
-    subscriptions = channel.subscriptions(scope)
-    publications = [name for subscription in subscriptions for name in channel.TAKES[subscription]]
-    slots = tuple(channel.slot_of(subscription, passive_id) for subscription in subscriptions)
+    subscriptions = replication_subscriptions.subscriptions(scope)
+    publications = [name for subscription in subscriptions for name in replication_subscriptions.TAKES[subscription]]
+    slots = tuple(replication_subscriptions.slot_of(subscription, passive_id) for subscription in subscriptions)
     with failures("The data cannot be compared"), ThreadPoolExecutor(1) as beside:
         tables = list(shared_tables(active, publications, scope).values())
         ours = counterparts(passive, tables)
@@ -138,9 +149,9 @@ def verify(
             for rows in compare.walk(chunk):
                 here = max(rows, expected[number])
                 done, whole = before + rows, before + here + after
-                progress(Progress(str(table), number, len(tables), rows, here, done, whole))
+                progress(VerifyProgress(str(table), number, len(tables), rows, here, done, whole))
             results.append(compare.result())
-    return Result(tuple(results), time.monotonic() - begun)
+    return VerifyResult(tuple(results), time.monotonic() - begun)
 
 
 class _Comparison:
@@ -237,11 +248,11 @@ class _Comparison:
         return left
 
     def _wait_for_apply(self) -> None:
-        position = one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
+        position = fetch_one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
         deadline = time.monotonic() + APPLY_MOST_S
-        while (lacking := one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
+        while (lacking := fetch_one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
             if time.monotonic() > deadline:
-                much = one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking) or "its first copy"
+                much = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking) or "its first copy"
                 raise DatabaseFailure(f"The passive gateway is still catching up: it lacks {much}.", "Repeat it later.")
             time.sleep(0.005)
 
@@ -311,4 +322,84 @@ def _in(rows: Rows, part: Range) -> sql.Composable:
 def _expected(connection: Connection, table: SharedTable) -> int:
     oids = [relation.oid for relation in table.relations if not relation.partitioned]
     query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
-    return int(one(connection, query, oids) or 0)
+    return int(fetch_one(connection, query, oids) or 0)
+
+
+# Verify as a task: the shared tables of both gateways are compared while writes go on, and the progress is told.
+
+
+class Verifying:
+    """Runs one comparison at a time, on a thread of its own."""
+
+    def __init__(self) -> None:
+        self._thread: threading.Thread | None = None
+        self._state: dict[str, Any] = {
+            "under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None,
+        }  # fmt: skip
+        self._began = 0.0
+
+    def state(self) -> dict[str, Any]:
+        """Return the progress of what is under way, or the last result."""
+        return dict(self._state)
+
+    def begin(
+        self, active: Callable[[], Connection], passive: Callable[[], Connection], scope: Scope, passive_id: str
+    ) -> dict[str, Any]:
+        """Begin, unless it is under way."""
+        if self._thread is None or not self._thread.is_alive():
+            self._began = time.monotonic()
+            self._state = {
+                "under_way": True, "error": "", "began_at": _now(), "ended_at": "", "progress": None, "result": None,
+            }  # fmt: skip
+            self._thread = threading.Thread(
+                target=self._run, args=(active, passive, scope, passive_id), name="verify", daemon=True
+            )
+            self._thread.start()
+        return self.state()
+
+    def _run(
+        self, active: Callable[[], Connection], passive: Callable[[], Connection], scope: Scope, passive_id: str
+    ) -> None:
+        try:
+            with active() as there, passive() as here:
+                found = verify(there, here, scope, passive_id, progress=self._note)
+            self._end(result=_plain(found))
+        except ClusterError as error:
+            self._end(error=error.message)
+        except Exception as error:
+            log.exception("The data could not be compared")
+            self._end(error=f"{error}"[:200])
+
+    def _end(self, **outcome: Any) -> None:
+        self._state = {**self._state, "under_way": False, "progress": None, "ended_at": _now(), **outcome}
+
+    def _note(self, progress: VerifyProgress) -> None:
+        took_s = time.monotonic() - self._began
+        left_s = None
+        if took_s > LEFT_AFTER_S and progress.all_rows:
+            left_s = round(took_s * (progress.all_expected - progress.all_rows) / progress.all_rows, 1)
+        self._state = {**self._state, "progress": {**vars(progress), "took_s": round(took_s, 1), "left_s": left_s}}
+
+
+def _now() -> str:
+    return datetime.now(UTC).isoformat(timespec="seconds")
+
+
+def _plain(result: VerifyResult) -> dict[str, Any]:
+    tables, left = [], KEYS_BYTES
+    for one in result.tables:
+        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in one.differing[:KEYS_SHOWN]]
+        while keys and len(json.dumps(keys)) > left:
+            keys.pop()
+        left -= len(json.dumps(keys)) if keys else 0
+        tables.append({
+            "table": one.table,
+            "rows": one.rows,
+            "equal": one.equal,
+            "key_columns": list(one.key_columns),
+            "differing": keys,
+            "differing_rows": len(one.differing),
+            "unsettled": one.unsettled,
+            "incomplete": one.incomplete,
+        })  # fmt: skip
+    return {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}

@@ -1,9 +1,9 @@
-"""Connection tracking that follows the role: guests' connections through the gateway survive a fail-over.
+"""Connection tracking follows the role, so that guests' connections survive a failover.
 
 conntrackd (Debian's) runs on both gateways; the active one's tells the other's of every connection. On becoming
 active the connections are committed to this kernel. The addresses do not wait for that, which takes 5 ms and another
 9 for a thousand connections: meanwhile packets of connections that are not known yet are held back (see
-:func:`.conntrackd_text.packet_rules`).
+:func:`.conntrackd_config.packet_rules`).
 """
 
 from __future__ import annotations
@@ -11,24 +11,37 @@ from __future__ import annotations
 import logging
 import os
 import re
+import socket
 import subprocess
 import threading
 import time
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError
+from ..linux import nftables
+from ..linux.nftables import Address
 from ..logs import Trouble
-from . import packet_rules
-from .conntrack_links import Reception, probe
-from .conntrackd_text import HELD_S, TABLE, Setup, configuration, entries, holding, received
-from .conntrackd_text import packet_rules as rules
-from .packet_rules import Address
+from .conntrackd_config import (
+    HELD_S,
+    TABLE,
+    UDP_PORT,
+    ConntrackConfig,
+    ConntrackLink,
+    Received,
+    configuration,
+    entries,
+    holding,
+    received,
+)
+from .conntrackd_config import packet_rules as rules
 
+#: A link is silent after so many looks without a packet. One is too few: a probe may come just before and just after.
+_SILENT_LOOKS = 2
 log = logging.getLogger(__name__)
-
 #: How long a command to conntrackd may take, and a commit, s.
 _COMMAND_S, _COMMIT_S = 5.0, 30.0
 #: A commit holds packets back at most so long, and services wait for it at most so long, s.
@@ -47,8 +60,60 @@ _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 _HEAD = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
+# What arrives from the other gateway's conntrackd, on each link.
+# conntrackd sends a message every second, also in an idle network, but only on the link that it uses. Its other links
+# get a *probe*: an empty datagram, which the conntrackd there counts as a packet without bytes and otherwise ignores.
+
+
+class Reception:
+    """Compares conntrackd's counters from look to look. It counts looks, not seconds: a pause here is no silence."""
+
+    def __init__(self) -> None:
+        self._before: Mapping[str, Received] = {}
+        self._without_message = 0
+        self._without_packet: Counter[str] = Counter()
+
+    def restarted(self) -> None:
+        """Take note that the counters begin at zero. A silence lasts until something arrives."""
+        self._before = {}
+
+    def looked(self, now: Mapping[str, Received]) -> None:
+        """Take the counters, by port."""
+        self._without_message += bool(now)
+        for port, one in now.items():
+            before = self._before.get(port, Received())
+            self._without_packet[port] = 0 if one.packets != before.packets else self._without_packet[port] + 1
+            if one.size != before.size:
+                self._without_message = 0
+        self._before = now
+
+    @property
+    def hears(self) -> bool:
+        """Whether messages have arrived between the last two looks, on any link."""
+        return not self._without_message
+
+    def silent(self) -> list[str]:
+        """Return the ports on which neither messages nor probes arrive."""
+        return [port for port, looks in list(self._without_packet.items()) if looks >= _SILENT_LOOKS]
+
+    def better_port(self) -> str | None:
+        """Return the port to change to: no messages arrive, and a probe has just come there."""
+        if self._without_message < _SILENT_LOOKS:
+            return None
+        return next((port for port, one in self._before.items() if not (one.used or self._without_packet[port])), None)
+
+
+def probe(links: Sequence[ConntrackLink]) -> None:
+    """Send a probe on each link. The other gateway reports those that do not arrive."""
+    for link in links:
+        family = socket.AF_INET if link.own.version == 4 else socket.AF_INET6
+        with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
+            sender.bind((str(link.own), 0))
+            sender.sendto(b"", (str(link.peer), UDP_PORT))
+
+
 class ConnectionTracking:
-    """The participant. Its set-up is described at :class:`.conntrackd_text.Setup`; empty: switched off.
+    """The participant. Its set-up is described at :class:`.conntrackd_config.ConntrackConfig`; empty: switched off.
 
     Where conntrackd does not run nothing is held back: what the kernel makes of a packet is better than nothing.
     """
@@ -56,7 +121,7 @@ class ConnectionTracking:
     name = "conntrack"
 
     def __init__(self) -> None:
-        self._setup: Setup | None = None
+        self._setup: ConntrackConfig | None = None
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._silenced = self._untold = self._hung = self._no_events = False
@@ -71,7 +136,7 @@ class ConnectionTracking:
         self._commit: dict[str, Any] | None = None
 
     def configure(self, setup: Mapping[str, Any]) -> None:
-        wanted = Setup.parsed(setup) if setup else None
+        wanted = ConntrackConfig.parsed(setup) if setup else None
         if wanted == self._setup:
             return
         self._stop()
@@ -172,7 +237,7 @@ class ConnectionTracking:
         assert self._setup is not None
         setup = self._setup
         try:
-            self._own = packet_rules.own_addresses()
+            self._own = nftables.own_addresses()
             self._load_rules()  # from the first moment on; the kernel loads the module nf_conntrack for them
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.configuration.touch(mode=0o600)
@@ -252,7 +317,7 @@ class ConnectionTracking:
                 process.wait()
         if self._setup is not None:
             with suppress(ClusterError):  # they are not there if nft is not
-                packet_rules.replace_table(TABLE, "")
+                nftables.replace_table(TABLE, "")
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
@@ -295,7 +360,7 @@ class ConnectionTracking:
             return  # which lets packets pass when it is done
         self._entries = entries(self._ask_or_end("-s"))
         self._look_at_arrivals()
-        if not self._active and (own := packet_rules.own_addresses()) != self._own:  # an active one holds nothing back
+        if not self._active and (own := nftables.own_addresses()) != self._own:  # an active one holds nothing back
             self._own = own
             self._load_rules()
         try:
@@ -317,10 +382,10 @@ class ConnectionTracking:
 
     def _load_rules(self) -> None:
         assert self._setup is not None
-        packet_rules.replace_table(TABLE, rules(self._setup, self._own))
+        nftables.replace_table(TABLE, rules(self._setup, self._own))
 
     def _hold(self, on: bool) -> None:
-        packet_rules.run("nft", "-f", "-", stdin=holding(on))
+        nftables.run("nft", "-f", "-", stdin=holding(on))
 
     def _ask_or_end(self, *options: str) -> str:
         """Ask conntrackd. One that does not answer would not commit either: it is ended, and so started again."""
@@ -336,7 +401,7 @@ class ConnectionTracking:
     def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.configuration))
-        return "".join(packet_rules.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
+        return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
 
 
 def _end_of(file: Path) -> str:

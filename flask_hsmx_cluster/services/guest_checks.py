@@ -1,4 +1,4 @@
-"""Guest checks: each gateway asks portal, DHCP, DNS and uplink what a guest would ask. The agent judges the findings.
+"""Guest checks: each gateway probes portal, DHCP, DNS and uplink as a guest would.
 
 ``served`` is what the shared address gives: the active gateway asks itself, the passive one asks through the guests'
 network. ``standby`` is what the passive gateway's own server gives, where that runs on both.
@@ -6,19 +6,212 @@ network. ``standby`` is what the passive gateway's own server gives, where that 
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
+import os
+import re
+import socket
+import struct
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
-from ..network.clock import boot_time_s
-from . import probes
-from .declare import GuestCheck, guest_check_from
+from ..linux.clock import boot_time_s
+from .config import GuestCheck, guest_check_from
 
+_DNS_PORT, _DHCP_SERVER, _DHCP_CLIENT = 53, 67, 68
+_DNS_ERRORS = {2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
+#: Type and class of a question.
+_A, _AAAA, _CHAOS_TXT = (1, 1), (28, 1), (16, 3)
+_DHCP_COOKIE = bytes((99, 130, 83, 99))
+_DHCP_ROUTER, _DHCP_TYPE, _DHCP_WANTED, _DHCP_END = 3, 53, 55, 255
+#: Echo requests without data. The kernel makes the checksum for IPv6 only.
+_ECHO, _ECHO_6 = bytes.fromhex("0800 b0ae 4750 0001"), bytes.fromhex("8000 0000 4750 0001")
+_ETH_P_ALL, _SO_ATTACH_FILTER = 3, 26
+#: Classic BPF, from the IP header on. The guests' own traffic stays in the kernel.
+_TO_DHCP_CLIENTS = (
+    (0x30, 0, 0, 9), (0x15, 0, 4, socket.IPPROTO_UDP),
+    (0xB1, 0, 0, 0), (0x48, 0, 0, 2), (0x15, 0, 1, _DHCP_CLIENT),
+    (0x06, 0, 0, 2048), (0x06, 0, 0, 0),
+)  # fmt: skip
 #: So many failures in a row are a fault. After the first one it is asked again this soon, s.
 FAILURES, AGAIN_S = 3, 1.0
 #: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
 GRACE_S = 10.0
+
+
+# What a guest's device asks of a gateway: a page, an address, a name, a way out. Each is asked once, in a set time.
+
+
+class NotServed(Exception):
+    """A guest would not get what was asked for.
+
+    :param upstream: the cause seems to lie beyond the gateway, where the other one would meet it too.
+    """
+
+    def __init__(self, problem: str, upstream: bool = False) -> None:
+        super().__init__(problem)
+        self.upstream = upstream
+
+
+def portal(address: str, port: int, path: str, limit_s: float) -> None:
+    """Ask for a page by HTTP. A redirect will do, because portals answer with one."""
+    host = (f"[{address}]" if ":" in address else address) + ("" if port == 80 else f":{port}")
+    page, head, deadline = f"http://{host}{path}", b"", boot_time_s() + limit_s
+    with _asking(page), socket.create_connection((address, port), limit_s) as line:
+        line.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        while len(head) < len("HTTP/1.1 200") and (more := _receive(line, deadline)):
+            head += more
+        with contextlib.suppress(OSError):  # a server logs a client that leaves early
+            while _receive(line, deadline):
+                pass
+    status = re.match(rb"HTTP/1\.\d (\d{3})", head)
+    if status is None:
+        raise NotServed(f"{page} does not answer in HTTP.")
+    if (code := int(status[1])) >= 400 and code != 511:  # 511 asks for a login (RFC 6585)
+        raise NotServed(f"{page} answers with status {code}.")
+
+
+def dns(address: str, name: str, limit_s: float) -> None:
+    """Ask for the address of a name."""
+    server = f"DNS at {address}"
+    with _asking(server):
+        try:
+            code, answers = _query(address, name, _AAAA if ":" in address else _A, limit_s)
+        except TimeoutError:
+            # A server answers or refuses this by itself. If it does, it lives, and waits for those that it asks.
+            _query(address, "version.bind", _CHAOS_TXT, limit_s)
+            raise NotServed(f"{server} gets no answer for {name} from its upstream servers.", upstream=True) from None
+    if code or not answers:
+        why = _DNS_ERRORS.get(code, f"code {code}") if code else "the answer is empty"
+        raise NotServed(f"{server} has no address for {name}: {why}.", upstream=True)
+
+
+def dhcp(device: str, router: str, limit_s: float) -> None:
+    """Ask for an offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
+    deadline, number, offered = boot_time_s() + limit_s, os.urandom(4), False
+    with (
+        _asking(f"DHCP on {device}"), _dhcp_listener(device) as listener,
+        socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as sender,
+    ):  # fmt: skip
+        # The kernel gives a broadcast to the wire and to this machine's own servers.
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
+        sender.sendto(_discover(number, mac=listener.getsockname()[4]), ("255.255.255.255", 0))
+        with contextlib.suppress(TimeoutError):
+            while packet := _receive(listener, deadline):
+                reply = packet[(packet[0] & 15) * 4 + 8 :]
+                if reply[4:8] == number and (options := dict(_options(reply[240:]))).get(_DHCP_TYPE) == b"\2":
+                    if options.get(_DHCP_ROUTER, b"")[:4] == socket.inet_aton(router):
+                        return
+                    offered = True
+    problem = f"does not name {router} as the router" if offered else "offers no address"
+    raise NotServed(f"DHCP on {device} {problem}.")
+
+
+def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
+    """Connect to the outside from an address of the guests' network, so that their routes and NAT apply."""
+    switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
+    with _asking(f"Port {device}"):
+        if Path("/proc/sys", switch).read_text().strip() == "0":
+            raise NotServed(f"The kernel does not forward guests' packets: {switch} is 0.")
+    try:
+        outside(targets, limit_s, source=address)
+    except NotServed:
+        outside(targets, limit_s)
+        raise NotServed(f"The gateway reaches the outside, but not from {address}: NAT or a route is wrong.") from None
+
+
+def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = "") -> None:
+    """Connect to one of the targets by TCP."""
+    problems = []
+    for host, port in targets:
+        try:
+            return socket.create_connection((host, port), limit_s / len(targets), (source, 0)).close()
+        except OSError as error:
+            problems.append(f"{host} port {port}: {error.strerror or 'no answer'}")
+    raise NotServed(f"The outside cannot be reached ({'; '.join(problems)}).", upstream=True)
+
+
+def answers_ping(address: str, limit_s: float) -> bool:
+    """Tell whether an address answers an echo request."""
+    six, deadline = ":" in address, boot_time_s() + limit_s
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if six else (socket.AF_INET, socket.IPPROTO_ICMP)
+    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as line:
+        line.connect((address, 0))
+        line.send(_ECHO_6 if six else _ECHO)
+        while packet := _receive(line, deadline):
+            if packet[-8:].startswith(b"\x81" if six else b"\0") and packet.endswith(_ECHO[4:]):
+                return True
+    return False
+
+
+def own_address_beside(address: str, device: str) -> str:
+    """Return this machine's address in the network of another address; empty if it has none."""
+    with contextlib.suppress(OSError), _datagrams(address) as line:
+        if ":" in address:
+            line.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
+        line.setsockopt(socket.SOL_SOCKET, socket.SO_DONTROUTE, 1)
+        line.connect((address, _DNS_PORT))  # nothing is sent
+        return "" if (own := str(line.getsockname()[0])).startswith("fe80:") else own
+    return ""
+
+
+@contextlib.contextmanager
+def _asking(whom: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise NotServed(f"{whom} does not answer: {error.strerror or 'timed out'}.") from None
+
+
+def _datagrams(address: str) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
+
+
+def _receive(line: socket.socket, deadline: float) -> bytes:
+    if (left_s := deadline - boot_time_s()) <= 0:
+        raise TimeoutError
+    line.settimeout(left_s)
+    return line.recv(65536)
+
+
+def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tuple[int, int]:
+    """Return the code of a DNS server's response, and how many answers it has (RFC 1035)."""
+    deadline, number = boot_time_s() + limit_s, os.urandom(2)
+    labels = b"".join(bytes([len(label)]) + label for label in name.rstrip(".").encode().split(b"."))
+    with _datagrams(address) as line:
+        line.connect((address, _DNS_PORT))
+        line.send(number + struct.pack("!HH6x", 0x0100, 1) + labels + struct.pack("!xHH", *kind))
+        while len(response := _receive(line, deadline)) < 12 or response[:2] != number:
+            pass
+    return response[3] & 15, int.from_bytes(response[6:8])
+
+
+@contextlib.contextmanager
+def _dhcp_listener(device: str) -> Iterator[socket.socket]:
+    """Hear what comes to DHCP clients on a port, and what this machine sends them."""
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in _TO_DHCP_CLIENTS))
+    with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
+        program = struct.pack("@HP", len(_TO_DHCP_CLIENTS), ctypes.addressof(code))
+        listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+        listener.bind((device, _ETH_P_ALL))
+        yield listener
+
+
+def _discover(number: bytes, mac: bytes) -> bytes:
+    """Return a DHCPDISCOVER with its UDP header. It asks for the answer as a broadcast."""
+    message = struct.pack("!BBBx4s2xH16x16s192x", 1, 1, 6, number, 0x8000, mac) + _DHCP_COOKIE
+    message = (message + bytes((_DHCP_TYPE, 1, 1, _DHCP_WANTED, 1, _DHCP_ROUTER, _DHCP_END))).ljust(300, b"\0")
+    return struct.pack("!HHH2x", _DHCP_CLIENT, _DHCP_SERVER, 8 + len(message)) + message
+
+
+def _options(data: bytes) -> Iterator[tuple[int, bytes]]:
+    while len(data := data.lstrip(b"\0")) >= 2 and data[0] != _DHCP_END:
+        yield data[0], data[2 : 2 + data[1]]
+        data = data[2 + data[1] :]
 
 
 @dataclass
@@ -34,7 +227,7 @@ class Finding:
     def take(self, probe: Callable[[], None]) -> None:
         try:
             probe()
-        except probes.NotServed as error:
+        except NotServed as error:
             self.problem, self.upstream, self.failures = str(error), error.upstream, self.failures + 1
             self.state = "bad" if self.failures >= FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
         else:
@@ -71,11 +264,11 @@ class _Asker:
             wait_s = min(AGAIN_S, self.check.every_s) if in_doubt else self.check.every_s
 
     def _stand_by(self) -> None:
-        own = probes.own_address_beside(self.address, self._device)
+        own = own_address_beside(self.address, self._device)
         if self.check.runs_on == "both":
             self.standby.take(lambda: self._ask(own or ("::1" if self.check.ipv6 else "127.0.0.1")))
         # Without an echo the fault may be this gateway's own cable or switch port.
-        if own and self.check.kind != "uplink" and probes.answers_ping(self.address, self.check.limit_s):
+        if own and self.check.kind != "uplink" and answers_ping(self.address, self.check.limit_s):
             self.served.take(lambda: self._ask(self.address))
         else:
             self.served = Finding()
@@ -84,15 +277,15 @@ class _Asker:
         check = self.check
         match check.kind:
             case "portal":
-                probes.portal(address, *check.page(), check.limit_s)
+                portal(address, *check.page(), check.limit_s)
             case "dns":
-                probes.dns(address, check.ask, check.limit_s)
+                dns(address, check.ask, check.limit_s)
             case "dhcp":
-                probes.dhcp(self._device, address, check.limit_s)
+                dhcp(self._device, address, check.limit_s)
             case _ if self.active:
-                probes.uplink(self._device, address, check.targets(), check.limit_s)
+                uplink(self._device, address, check.targets(), check.limit_s)
             case _:
-                probes.outside(check.targets(), check.limit_s)
+                outside(check.targets(), check.limit_s)
 
 
 class GuestChecks:

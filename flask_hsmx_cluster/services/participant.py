@@ -1,4 +1,4 @@
-"""What can follow the role, and how it is told.
+"""A participant follows the role: its interface, and the transition that it is told of.
 
 Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
 :meth:`Participant.after_active`. A hand-over on request: :meth:`Participant.before_passive`; last writes; addresses
@@ -12,6 +12,7 @@ a child with ``PR_SET_PDEATHSIG`` that it starts ends with the process, and no s
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Protocol, runtime_checkable
 
@@ -31,7 +32,7 @@ class Stage(StrEnum):
 
 
 class Participant(Protocol):
-    """One thing that follows the role. Plug it in at :func:`.participants.participants`.
+    """One thing that follows the role. Plug it in at :func:`.registry.participants`.
 
     A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again
     (a hand-over that has failed is followed by before_active and after_active), and after_passive comes on a gateway
@@ -94,3 +95,22 @@ class Commanded(Protocol):
 
         :raises ClusterError: it cannot be.
         """
+
+
+# What participants are told of a change of role.
+
+
+@dataclass
+class Transition:
+    """The agent's last word; kept up to date by the process, read by whoever passes it on.
+
+    :param reason: why the role changes, in words.
+    :param term: number of the reign that begins or ends.
+    :param released: no other gateway can still run what belongs to the active one only.
+    :param at: when the agent first said so, boot time in s.
+    """
+
+    reason: str = ""
+    term: int = 0
+    released: bool = False
+    at: float = 0.0

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError
-from . import packet_rules
-from .packet_rules import Address, checked_address, checked_port, run
+from ..linux import nftables
+from ..linux.nftables import Address, checked_address, checked_port, run
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ _ANSWER_S = 5.0
 
 
 @dataclass(frozen=True)
-class Setup:
+class PassiveInternetConfig:
     """What the way out needs to know.
 
     :param marker: a file that is there while anything of ours may be in the kernel.
@@ -47,7 +47,7 @@ class Setup:
     peer: Address
 
     @classmethod
-    def parsed(cls, setup: Mapping[str, Any]) -> Setup:
+    def parsed(cls, setup: Mapping[str, Any]) -> PassiveInternetConfig:
         """Return what the agent has sent.
 
         :raises ClusterError: something in it is not what it should be.
@@ -65,7 +65,7 @@ class Setup:
         return ("-4", "ip") if isinstance(self.own, IPv4Address) else ("-6", "ip6")
 
 
-def rules(setup: Setup, active: bool) -> str:
+def rules(setup: PassiveInternetConfig, active: bool) -> str:
     """Return the chains of our table for a role."""
     header, port, peer = setup.family[1], setup.port, setup.peer
     if not active:
@@ -90,12 +90,13 @@ def rules(setup: Setup, active: bool) -> str:
 
 
 class PassiveInternet:
-    """The participant. Its set-up is described at :class:`Setup`; with a marker alone what is left is removed."""
+    """The participant. Its set-up is described at :class:`PassiveInternetConfig`; with a marker alone what is left is
+    removed."""
 
     name = "passive_internet"
 
     def __init__(self) -> None:
-        self._setup: Setup | None = None
+        self._setup: PassiveInternetConfig | None = None
         self._active: bool | None = None
         self._lock = threading.Lock()  # stop_now comes from another thread
         self._stopped = False
@@ -104,7 +105,7 @@ class PassiveInternet:
         self._seen: dict[str, Any] = {}
 
     def configure(self, setup: Mapping[str, Any]) -> None:
-        wanted = Setup.parsed(setup) if "target" in setup else None
+        wanted = PassiveInternetConfig.parsed(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
             self._remove(self._setup.family[0])
         self._setup, self._seen = wanted, {}
@@ -172,7 +173,7 @@ class PassiveInternet:
             if self._setup is None or self._stopped or self._active is None:
                 return
             setup = self._setup
-            packet_rules.replace_table(TABLE, rules(setup, self._active))
+            nftables.replace_table(TABLE, rules(setup, self._active))
             if not self._active:
                 run(
                     "ip", setup.family[0], "route", "replace", "default", "via", str(setup.peer), "dev", setup.port,
@@ -182,13 +183,13 @@ class PassiveInternet:
     def _remove(self, family: str) -> None:
         """Remove route and packet rules, each even where the other one fails."""
         try:
-            packet_rules.replace_table(TABLE, "")
+            nftables.replace_table(TABLE, "")
         finally:
             run("ip", family, "route", "flush", "proto", PROTOCOL)
 
     # -- the outside ------------------------------------------------------------------------------------------------
 
-    def _look(self, setup: Setup) -> None:
+    def _look(self, setup: PassiveInternetConfig) -> None:
         """See whether the target answers."""
         began = time.monotonic()
         try:
@@ -206,5 +207,5 @@ class PassiveInternet:
         self._seen = seen
 
     @staticmethod
-    def _goes_through_peer(setup: Setup, address: str) -> bool:
+    def _goes_through_peer(setup: PassiveInternetConfig, address: str) -> bool:
         return f"dev {setup.port} " in run("ip", "route", "get", address)

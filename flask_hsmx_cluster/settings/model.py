@@ -1,4 +1,4 @@
-"""The cluster's settings: one immutable value that both gateways hold alike.
+"""The cluster's settings: one immutable value that both gateways hold.
 
 What differs between the gateways is keyed by node id, never by "mine" and "yours"; the two columns of the
 page are a view of it. That is why nothing has to be swapped when settings travel.
@@ -11,17 +11,19 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 from typing import Any, Literal
 
+from ..decision.model import NEVER, Timing
 from ..errors import ChecksFailed, Finding
-from . import interfaces, notify, pppoe
-from . import networks as shared_networks
-from .interfaces import NetworkInterface
-from .networks import Alias, Network, Route
+from ..interfaces import config as interfaces_config
+from ..interfaces.config import NetworkInterface
+from ..networks import config as networks_config
+from ..networks.config import Alias, Network, Route
+from ..notify import config as notify_config
+from ..pppoe import config as pppoe_config
 from .values import few, flag, text, whole
 
 Interface = IPv4Interface | IPv6Interface
 Address = IPv4Address | IPv6Address
 LinkKind = Literal["sync", "backup", "service"]
-
 #: Bounds of the advanced settings: (lowest, default, highest).
 HEARTBEAT_MS = (50, 100, 5000)
 PING_PONGS = (3, 5, 20)
@@ -120,9 +122,9 @@ class Settings:
     networks: tuple[Network, ...] = ()
     aliases: tuple[Alias, ...] = ()
     routes: tuple[Route, ...] = ()
-    pppoe: tuple[pppoe.Connection, ...] = ()
+    pppoe: tuple[pppoe_config.Connection, ...] = ()
     interfaces: tuple[NetworkInterface, ...] = ()
-    notify: tuple[notify.Target, ...] = ()
+    notify: tuple[notify_config.Target, ...] = ()
 
     @property
     def protocol(self) -> int:
@@ -173,10 +175,10 @@ def to_dict(settings: Settings) -> dict[str, Any]:
             **({"preferred": settings.advanced.preferred,
                 "preferred_delay_min": settings.advanced.preferred_delay_min} if settings.advanced.preferred else {}),
         },
-        **shared_networks.to_dict(settings.networks, settings.aliases, settings.routes),
-        **pppoe.to_dict(settings.pppoe),
-        **interfaces.to_dict(settings.interfaces),
-        **notify.to_dict(settings.notify),
+        **networks_config.to_dict(settings.networks, settings.aliases, settings.routes),
+        **pppoe_config.to_dict(settings.pppoe),
+        **interfaces_config.to_dict(settings.interfaces),
+        **notify_config.to_dict(settings.notify),
     }
 
 
@@ -201,10 +203,10 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
                 for link in few(data["links"], 3)
             ),
             advanced=_advanced(data.get("advanced", {})),
-            **shared_networks.from_dict(data),
-            **pppoe.from_dict(data),
-            interfaces=interfaces.from_dict(data),
-            notify=notify.from_dict(data),
+            **networks_config.from_dict(data),
+            **pppoe_config.from_dict(data),
+            interfaces=interfaces_config.from_dict(data),
+            notify=notify_config.from_dict(data),
         )
     except ChecksFailed:
         raise
@@ -236,3 +238,18 @@ def _kind(value: object) -> LinkKind:
     if value == "sync" or value == "backup" or value == "service":
         return value
     raise ValueError(f"not a kind of link: {value!r:.60}")
+
+
+# The intervals that the decision core goes by, as an operator's settings give them.
+
+
+def timing_of(advanced: Advanced) -> Timing:
+    """Return the core's intervals."""
+    return Timing(
+        interval_s=advanced.heartbeat_ms / 1000,
+        burst_probes=advanced.ping_pongs,
+        lease_s=float(advanced.lease_s),
+        boot_hold_s=float(advanced.boot_hold_s),
+        stale_wait_s=NEVER if advanced.stale_wait_s is None else float(advanced.stale_wait_s),
+        refresh_s=float(advanced.announce_refresh_s),
+    )

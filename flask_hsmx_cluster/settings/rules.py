@@ -1,4 +1,4 @@
-"""Whether settings make sense: checks of the whole form, pure, the same on the page, the CLI and both agents."""
+"""Validates the settings as a whole, and hides their passwords."""
 
 from __future__ import annotations
 
@@ -6,10 +6,15 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from itertools import combinations
+from typing import Any
 
 from ..errors import Finding
-from . import interface_rules, notify_rules, pppoe_rules
-from . import network_rules as shared_network_rules
+from ..interfaces import rules as interfaces_rules
+from ..networks import rules as networks_rules
+from ..notify import config as notify_config
+from ..notify import rules as notify_rules
+from ..pppoe import config as pppoe_config
+from ..pppoe import rules as pppoe_rules
 from .addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Port, address_fault, overlap, own_addresses
 from .model import (
     ANNOUNCE_REFRESH_S,
@@ -28,7 +33,6 @@ from .model import (
 )
 
 NETWORK_SETTINGS = "Configure it in Network settings on that gateway first."
-
 _BOUNDS = {
     "heartbeat_ms": (HEARTBEAT_MS, "The heartbeat interval", "ms"),
     "ping_pongs": (PING_PONGS, "The number of ping pongs", ""),
@@ -49,7 +53,7 @@ def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None
         ports of another one is not checked.
     """
     now = {node: {str(port["name"]): port for port in ports} for node, ports in (ports_by_node or {}).items()}
-    known = interface_rules.overlaid(settings, now)
+    known = interfaces_rules.overlaid(settings, now)
     return [
         *_check_nodes(settings),
         *_check_virtual_ips(settings),
@@ -60,10 +64,10 @@ def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None
         *_check_own_addresses(settings, known),
         *_check_timing(settings),
         *_check_references(settings, known),
-        *shared_network_rules.check(settings, known),
+        *networks_rules.check(settings, known),
         *pppoe_rules.check(settings, known),
         *notify_rules.check(settings),
-        *interface_rules.check(settings, known),
+        *interfaces_rules.check(settings, known),
     ]
 
 
@@ -384,3 +388,22 @@ def _check_on_link(
                 "Enter the address of a machine that both gateways reach without a router.",
                 where,
             )
+
+
+# What of the settings is never shown again: the passwords of their parts, for all that answer or ask.
+
+
+def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return settings in dict form as they may be shown: without passwords."""
+    return notify_config.masked(pppoe_config.masked(settings))
+
+
+def filled(settings: Mapping[str, Any], present: Settings | None) -> dict[str, Any]:
+    """Return settings in dict form where passwords that are left empty are the stored ones."""
+    found = pppoe_config.filled(settings, present.pppoe if present else ())
+    return notify_config.filled(found, present.notify if present else ())
+
+
+def missing(settings: Settings) -> list[Finding]:
+    """Return which passwords are missing; for the agent, which knows the stored ones."""
+    return pppoe_rules.check_passwords(settings) + notify_rules.check_passwords(settings)

@@ -9,7 +9,7 @@ from flask import Response, abort, current_app, request
 
 from ..errors import NotAllowed, RequestRefused
 from ..extension import Action, state
-from .answers import json_error
+from .page import json_error
 
 View = TypeVar("View", bound=Callable[..., Any])
 

@@ -1,4 +1,4 @@
-"""The REST API: the agent's verbs as JSON, under the same permission as the pages.
+"""The REST API: the agent's verbs as JSON, under the same permissions as the pages.
 
 A request that changes something must be JSON and carry the header ``X-HSMX-Cluster`` (any value) or a CSRF
 token in ``X-CSRFToken``: another site's page can send neither without being asked by the browser first.
@@ -6,6 +6,7 @@ token in ``X-CSRFToken``: another site's page can send neither without being ask
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -14,26 +15,26 @@ from flask_wtf.csrf import validate_csrf
 from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
+from .. import verbs
 from ..control import VERBS, read_json
-from ..editing import alias_import, respelling
 from ..errors import ClusterError, RequestRefused
 from ..extension import Action, state
-from ..settings import keys
+from ..networks import alias_import
 from ..settings import model as settings
+from ..settings import rest_input
+from ..verbs import Schema
 from .access import needs
-from .answers import json_error
-from .body import whole
+from .host_compatibility import whole
+from .page import json_error
 
 #: Longest request, bytes: settings, and what is said of them.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
-
 #: Path under ``/api``: the verb asked with GET.
 _READ = {
     "status": "status", "settings": "settings", "ports": "ports", "peer-ports": "peer_ports", "events": "events",
     "renewal": "renewal",
     "data/verify": "verified",
 }
-
 #: Path under ``/api``: the verb called with POST, and the types of its arguments.
 WRITE: dict[str, tuple[str, dict[str, type]]] = {
     "settings": ("propose", {"settings": dict, "base_revision": int}),
@@ -65,6 +66,7 @@ WRITE: dict[str, tuple[str, dict[str, type]]] = {
 }
 #: Arguments of ``/api/aliases``, which reads a list and then proposes settings.
 ALIASES: dict[str, type] = {"lines": str, "port": str, "dry_run": bool}
+_WHOLE = re.compile("-?[0-9]{1,19}")
 
 
 def register(blueprint: Blueprint) -> None:
@@ -145,16 +147,16 @@ def _arguments(types: dict[str, type]) -> dict[str, Any]:
         raise _Malformed("The body is not a JSON object.")
     # Flask-Security takes a user's token from the body, too.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
-    respelling.respell(body, lambda: {port["name"] for port in state().call("ports")["ports"]})
+    rest_input.respell(body, lambda: {port["name"] for port in state().call("ports")["ports"]})
     for name, value in body.items():
         if name not in types:
             raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(types) or 'none'}.")
         if type(value) is not types[name]:
             raise _Malformed(f"The argument {name!r} must be a {types[name].__name__}.")
     if "ends" in body:
-        keys.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
+        rest_input.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:
-        keys.demand_known(body["settings"], settings.Settings, "settings")
+        rest_input.demand_known(body["settings"], settings.Settings, "settings")
         settings.from_dict(body["settings"])
     return body
 
@@ -162,3 +164,50 @@ def _arguments(types: dict[str, type]) -> dict[str, Any]:
 def _page() -> dict[str, Any]:
     """Return which events were asked for: ``?limit=`` (1 to 500) and ``?before=`` an id."""
     return {"limit": request.args.get("limit", 100, type=int), "before": request.args.get("before", None, type=int)}
+
+
+# What a program asks with GET is held against the description: nothing that it forbids is taken, bent or left out.
+
+
+def path_of(rule: str) -> str:
+    """Return the path under ``api/`` of a route's rule, as the description writes it."""
+    return re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", rule.partition("/api/")[2])
+
+
+def check_query() -> Response | None:
+    """Refuse a request of the REST API whose query is against its description."""
+    endpoint = (request.endpoint or "").rpartition(".")[2]
+    if request.method not in ("GET", "HEAD") or request.url_rule is None or not endpoint.startswith("api_"):
+        return None
+    _summary, _answer, query = verbs.OPERATIONS[path_of(request.url_rule.rule), "GET"]
+    for name, schema in query.items():
+        problem = _problem(request.args.getlist(name), schema)
+        if problem:
+            return json_error(RequestRefused(f"{name} {problem}."), 400)
+    return None
+
+
+def _problem(texts: list[str], schema: Schema) -> str:
+    """Return what is wrong with a parameter, or nothing."""
+    if schema["type"] != "array":
+        if len(texts) > 1:
+            return "may be given once"
+        return next((_wrong(text, schema) for text in texts), "")
+    if len(texts) > schema["maxItems"]:
+        return f"may be given {schema['maxItems']} times"
+    return next(filter(None, (_wrong(text, schema["items"]) for text in texts)), "")
+
+
+def _wrong(text: str, schema: Schema) -> str:
+    if schema["type"] == "integer":
+        if not _WHOLE.fullmatch(text):
+            return "must be a whole number"
+        if int(text) < schema["minimum"]:
+            return f"must be {schema['minimum']} at least"
+        return f"must be {schema['maximum']} at most" if int(text) > schema["maximum"] else ""
+    if len(text) > schema.get("maxLength", len(text)):
+        return f"may have {schema['maxLength']} characters"
+    allowed: list[Any] = schema.get("enum", [text])
+    if text not in allowed:
+        return f"must be one of {', '.join(map(repr, allowed))}"
+    return "" if re.fullmatch(schema.get("pattern", ".*"), text, re.DOTALL) else "has a wrong form"

@@ -7,32 +7,18 @@ from typing import Any
 from flask import Blueprint, Response
 
 from ..extension import state
+from ..files import web as files_web
+from ..firewall import web as firewall_web
+from ..interfaces import web as interfaces_web
+from ..networks import web as networks_web
+from ..notify import web as notify_web
+from ..pppoe import web as pppoe_web
+from ..renewal import web as renewal_web
+from ..replication import web as replication_web
+from ..replication.quarantine import web as quarantine_web
+from ..text import status as words
 from ..translate import gettext, ngettext
-from ..words import cluster as words
-from . import (
-    access,
-    api,
-    aside_views,
-    body,
-    data_api,
-    data_views,
-    exemptions,
-    files_views,
-    firewall_views,
-    interface_views,
-    monitor,
-    network_views,
-    notify_views,
-    openapi,
-    peer,
-    pppoe_views,
-    promise_views,
-    query,
-    renewal_views,
-    sweep_views,
-    take_over_views,
-    views,
-)
+from . import access, api, host_compatibility, monitoring, openapi, peer, promise, views
 
 
 def create_blueprint() -> Blueprint:
@@ -40,16 +26,15 @@ def create_blueprint() -> Blueprint:
     blueprint = Blueprint(
         "hsmx_cluster", __name__, template_folder="templates", static_folder="static", static_url_path="/static"
     )
-    blueprint.url_value_preprocessor(exemptions.ask)
-    blueprint.url_value_preprocessor(body.keep)
+    blueprint.url_value_preprocessor(host_compatibility.exempt_peer)
+    blueprint.url_value_preprocessor(host_compatibility.keep_body)
     blueprint.before_request(access.guard)
-    blueprint.before_request(query.check)
+    blueprint.before_request(api.check_query)
     blueprint.after_request(_keep_to_ourselves)
     blueprint.context_processor(_template_names)
     for module in (
-        views, data_views, sweep_views, aside_views, files_views, network_views, interface_views, firewall_views,
-        pppoe_views, notify_views, renewal_views, promise_views, take_over_views, api, data_api, openapi, monitor,
-        peer,
+        views, quarantine_web, files_web, networks_web, interfaces_web, firewall_web, pppoe_web, notify_web,
+        renewal_web, promise, api, replication_web, openapi, monitoring, peer,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

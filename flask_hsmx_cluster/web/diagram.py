@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from ..text import status as words
 from ..translate import gettext as _
 from ..translate import ngettext
-from ..words import cluster as words
 
 #: Longest name that fits into a box, characters.
 _NAME_MAX = 15

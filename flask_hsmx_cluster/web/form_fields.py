@@ -10,7 +10,7 @@ from wtforms import Field, Form, IntegerField, StringField
 from wtforms.validators import StopValidation, ValidationError
 from wtforms.widgets import TextInput, html_params
 
-from ..editing import fields, times
+from ..settings import fields, parsing
 from ..settings import model as settings
 from ..translate import gettext as _
 
@@ -66,7 +66,7 @@ class StaleWait:
     def __call__(self, form: Form, field: ChoiceField) -> None:
         low, _default, high = settings.STALE_WAIT_S
         try:
-            value = times.stale_wait(field.data or "")
+            value = parsing.stale_wait(field.data or "")
         except ValueError as error:
             raise StopValidation(str(error)) from None
         if value is not None and not low <= value <= high:
@@ -99,7 +99,7 @@ class TimeField(IntegerField):
     def process_formdata(self, valuelist: list[str]) -> None:
         if valuelist:
             self.data = None  # not the default, if it cannot be read
-            self.data = times.read(valuelist[0], self.unit)
+            self.data = parsing.parse_time(valuelist[0], self.unit)
 
 
 def number(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:

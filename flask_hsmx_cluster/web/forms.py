@@ -21,12 +21,12 @@ from wtforms import (
 )
 from wtforms.validators import AnyOf, InputRequired, Length, Optional, StopValidation
 
-from ..editing import fields, times
 from ..errors import Finding
-from ..settings import interfaces
+from ..interfaces import config as interfaces_config
+from ..interfaces import forms as interfaces_forms
+from ..settings import fields, parsing
 from ..settings import model as settings
 from ..translate import gettext as _
-from . import interface_forms
 from .form_fields import (
     AddressText,
     ChoiceField,
@@ -163,7 +163,9 @@ class SettingsForm(RevisionForm):
     sync = FormField(LinkForm)
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
-    interfaces = interface_forms.Rows(FormField(interface_forms.InterfaceForm), max_entries=interfaces.MAX_INTERFACES)
+    interfaces = interfaces_forms.Rows(
+        FormField(interfaces_forms.InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES
+    )
     heartbeat_ms = number(settings.HEARTBEAT_MS, "ms")
     ping_pongs = number(settings.PING_PONGS)
     lease_s = number(settings.LEASE_S, "s")
@@ -210,7 +212,7 @@ class SettingsForm(RevisionForm):
             mine, other = link.mine.form, link.other.form
             for name in ("port", "address"):
                 mine[name].data, other[name].data = other[name].data, mine[name].data
-        interface_forms.turn(self.interfaces)
+        interfaces_forms.turn(self.interfaces)
         return True
 
     def validate(self, extra_validators: Any = None) -> bool:
@@ -257,7 +259,7 @@ class SettingsForm(RevisionForm):
             "links": links,
             "advanced": {
                 **{name: self[name].data for name in NUMBERS},
-                "stale_wait_s": times.stale_wait(self.stale_wait.data),
+                "stale_wait_s": parsing.stale_wait(self.stale_wait.data),
                 "references": fields.references(self.references.data or ""),
                 **self._preference(),
             },
@@ -291,7 +293,7 @@ class SettingsForm(RevisionForm):
                 column = "mine" if not rest or rest[0] in ("", "self", self.own_id) else "other"
                 return _part(self[kind][column].form, rest[1:])
             case ["interfaces", _, *_rest]:
-                return interface_forms.field_of(self.interfaces, path[1:], self.own_id)
+                return interfaces_forms.field_of(self.interfaces, path[1:], self.own_id)
             case ["advanced", "stale_wait_s"]:
                 return self.stale_wait
             case ["advanced", name, *_rest] if name in (*NUMBERS, "references", "preferred", "preferred_delay_min"):

@@ -8,13 +8,12 @@ from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, request, url_for
 
+from .. import verbs
 from ..control import VERBS
+from ..verbs import Schema
 from ..version import __version__
-from . import schemas
 from .access import needs
-from .api import ALIASES, WRITE
-from .query import path_of
-from .schemas import Schema
+from .api import ALIASES, WRITE, path_of
 
 #: What any request may be answered instead.
 _ERRORS = {
@@ -58,29 +57,29 @@ def document() -> dict[str, Any]:
         "info": {"title": "Cluster of two gateways", "version": __version__},
         "servers": [{"url": url_for(".api_get_openapi").removesuffix("/openapi.json")}],
         "paths": paths,
-        "components": {"schemas": schemas.SCHEMAS},
+        "components": {"schemas": verbs.SCHEMAS},
     }
 
 
 def _operation(path: str, method: str) -> dict[str, Any]:
-    summary, answer, query = schemas.OPERATIONS[path, method]
+    summary, answer, query = verbs.OPERATIONS[path, method]
     errors = {**_MALFORMED, **_ERRORS} if method == "POST" or query else _ERRORS
     if method == "POST":
         errors = errors | _TOO_LONG
     content = {"application/json": {"schema": answer}}
     if "format" in query:
-        content["text/csv"] = {"schema": schemas.TEXT}
+        content["text/csv"] = {"schema": verbs.TEXT}
     found: dict[str, Any] = {
         "summary": summary,
         "operationId": f"{method.lower()}-{re.sub('[^a-z]+', '-', path).strip('-')}",
         "parameters": [
-            *({"name": name, "in": "path", "required": True, "schema": schemas.ARGUMENTS[name]}
+            *({"name": name, "in": "path", "required": True, "schema": verbs.ARGUMENTS[name]}
               for name in re.findall(r"{(\w+)}", path)),
             *({"name": name, "in": "query", "schema": schema} for name, schema in query.items()),
         ],
         "responses": {
             "200": {"description": "Done.", "content": content},
-            **{code: {"description": text, "content": {"application/json": {"schema": schemas.ref("Error")}}}
+            **{code: {"description": text, "content": {"application/json": {"schema": verbs.ref("Error")}}}
                for code, text in sorted(errors.items())},
             **({"404": {"description": "That is no id."}} if "{" in path else {}),
         },
@@ -89,7 +88,7 @@ def _operation(path: str, method: str) -> dict[str, Any]:
         verb, types = ("propose", ALIASES) if path == "aliases" else WRITE[path]
         found["x-permission"] = "administer" if VERBS[verb].changes else "view"
         found["parameters"].append({
-            "name": "X-HSMX-Cluster", "in": "header", "required": True, "schema": schemas.TEXT,
+            "name": "X-HSMX-Cluster", "in": "header", "required": True, "schema": verbs.TEXT,
             "description": "Any value, or a CSRF token in X-CSRFToken instead.",
         })  # fmt: skip
         found["requestBody"] = {"required": True, "content": {"application/json": {"schema": _body(path, types)}}}
@@ -99,7 +98,7 @@ def _operation(path: str, method: str) -> dict[str, Any]:
 
 
 def _body(path: str, types: dict[str, type]) -> Schema:
-    properties = {name: schemas.OF_PATH.get((path, name)) or schemas.ARGUMENTS[name] for name in types}
-    optional = schemas.OPTIONAL | {name for where, name in schemas.OPTIONAL_UNDER if where == path}
+    properties = {name: verbs.OF_PATH.get((path, name)) or verbs.ARGUMENTS[name] for name in types}
+    optional = verbs.OPTIONAL | {name for where, name in verbs.OPTIONAL_UNDER if where == path}
     required = [name for name in types if name not in optional]
     return {"type": "object", "properties": properties, "required": required, "additionalProperties": False}

@@ -15,9 +15,9 @@ from flask import Blueprint, Response, current_app, request
 from ..control import MAX_MESSAGE
 from ..errors import ClusterError
 from ..extension import state
-from . import body, exemptions
+from . import host_compatibility
 from .access import relay
-from .answers import http_status
+from .page import http_status
 
 _TYPE = "application/octet-stream"
 
@@ -40,8 +40,8 @@ def _by_address(endpoint: str | None, values: dict[str, Any] | None) -> None:
         if rule.rule == request.path and hasattr(current_app.view_functions.get(rule.endpoint), "hsmx_relay"):
             request.url_rule, request.view_args, request.routing_exception = rule, {}, None
             # Flask has chosen whose preprocessors it calls already, and the blueprint's are not among them.
-            exemptions.ask(rule.endpoint, {})
-            body.keep(rule.endpoint, {})
+            host_compatibility.exempt_peer(rule.endpoint, {})
+            host_compatibility.keep_body(rule.endpoint, {})
 
 
 @relay("pair")
@@ -61,7 +61,7 @@ def _relayed(verb: str, arguments: dict[str, str]) -> Response:
         return _empty(415)
     if (request.content_length or 0) > MAX_MESSAGE:
         return _empty(413)
-    message = body.whole()
+    message = host_compatibility.whole()
     if not message:
         return _empty(400)
     if len(message) > MAX_MESSAGE:

@@ -1,4 +1,4 @@
-"""The pages for people. Each works without JavaScript."""
+"""The cluster's own pages: status, settings, joining, leaving, failover. Each works without JavaScript."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from typing import Any
 
 from flask import Blueprint, Response, flash, jsonify, make_response, redirect, render_template, request, url_for
 
-from ..editing import fields
-from ..editing import networks as network_lists
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
 from ..extension import state
+from ..interfaces import web as interfaces_web
+from ..networks import edit as networks_edit
+from ..settings import fields, rules
 from ..settings import model as settings
-from ..settings import rules
+from ..text import status as words
 from ..translate import gettext as _
-from ..words import cluster as words
-from . import forms, interface_views, pages
+from . import forms
+from . import page as web_page
 from .access import needs
-from .answers import http_status, json_error, wants_json
 from .form_fields import Ports
-from .pages import FLASH, Answer, call, demand, page, say_saved, status_context
-from .proposal import proposed_port
+from .page import FLASH, Answer, call, demand, http_status, json_error, page, say_saved, status_context, wants_json
+from .port_suggestion import proposed_port
 
 #: Parts of the status that the page renews every second, each a template in ``parts/``.
 PARTS = (
@@ -27,8 +27,9 @@ PARTS = (
     "notices", "inside", "plan_failover", "plan_maintenance", "plan_leave",
 )
 
+
 def register(blueprint: Blueprint) -> None:
-    """Add the pages."""
+    """Add the routes to a blueprint."""
     for path, view, method in (
         ("/", index, "GET"),
         ("/", save, "POST"),
@@ -54,6 +55,8 @@ def register(blueprint: Blueprint) -> None:
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     blueprint.register_error_handler(ClusterError, problem)
+    blueprint.add_url_rule("/take-over", "take_over_page", take_over_page, methods=["GET"])
+    blueprint.add_url_rule("/take-over", "take_over", take_over, methods=["POST"])
 
 
 def problem(error: ClusterError) -> Answer:
@@ -74,9 +77,9 @@ def index() -> Answer:
     status = call("status")
     if status["cluster"] is None:
         return page("unformed", status=status)
-    held, ports = call("settings"), pages.ports()
+    held, ports = call("settings"), web_page.ports()
     data = forms.form_data(held["settings"], held["node_id"], held["revision"])
-    form = forms.SettingsForm(formdata=None, data={**data, **interface_views.rows(held, ports)})
+    form = forms.SettingsForm(formdata=None, data={**data, **interfaces_web.rows(held, ports)})
     return _settings_page(form, status, held, look="read_back" in request.args)
 
 
@@ -86,7 +89,7 @@ def save() -> Answer:
     held = call("settings")
     if not held["formed"]:
         return redirect(url_for(".index"))
-    status, ports = call("status"), pages.ports()
+    status, ports = call("status"), web_page.ports()
     form = forms.SettingsForm()
     turned = form.turn_to(held["node_id"])
     form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
@@ -100,7 +103,7 @@ def save() -> Answer:
     if request.form.get("action") == "fetch":
         return _settings_page(form, status, held, unmatched=_fetch_into(form, ports))
     if request.form.get("action") == "fetch_interfaces":
-        return _settings_page(form, status, held, interface_notes=interface_views.fetch_into(form, held))
+        return _settings_page(form, status, held, interface_notes=interfaces_web.fetch_into(form, held))
     if request.form.get("action") == "read_back":
         return _settings_page(form, status, held, look=True)
     if not form.validate_on_submit():
@@ -134,10 +137,10 @@ def _settings_page(
     form: forms.SettingsForm, status: dict[str, Any], held: dict[str, Any], code: int = 200, look: bool = False,
     **extra: Any,
 ) -> tuple[str, int]:
-    ports = pages.ports()
+    ports = web_page.ports()
     if not form.own_id:
         form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
-    extra |= interface_views.around(held, ports, look=look)
+    extra |= interfaces_web.around(held, ports, look=look)
     return page("settings", form=form, status=status, held=held, ports=ports, proposal=None, **extra), code
 
 
@@ -147,7 +150,7 @@ def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[tuple[str
     The form is then based on the present revision: saving again is a decision made with open eyes.
     """
     form.base_revision.data = str(held["revision"])
-    typed = _typed_settings(form, held, pages.ports())
+    typed = _typed_settings(form, held, web_page.ports())
     return words.compare(typed, held["settings"])
 
 
@@ -155,8 +158,8 @@ def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports
     """Return what was typed, with what stands on another page."""
     present = held["settings"]
     return {
-        **form.to_settings(present["cluster_id"], present["nodes"]), **network_lists.kept(present),
-        **interface_views.stated(form, held, ports),
+        **form.to_settings(present["cluster_id"], present["nodes"]), **networks_edit.kept(present),
+        **interfaces_web.stated(form, held, ports),
     }
 
 
@@ -210,7 +213,7 @@ def peer_ports() -> Answer:
     The query may name addresses of this gateway by port: those beside which the others are to stand.
     """
     theirs = call("peer_ports")
-    ports = pages.ports()
+    ports = web_page.ports()
     proposals = forms.match_ports(ports, theirs["ports"], request.args)
     names = {port["name"] for port in ports}
     return jsonify(
@@ -245,7 +248,7 @@ def create_page() -> Answer:
     """Ask for the settings of a new cluster."""
     if _formed():
         return redirect(url_for(".index"))
-    ports = pages.ports()
+    ports = web_page.ports()
     proposal = proposed_port(ports)
     data = {"vip0": {"port": proposal.port}} if proposal else {}
     return _create_page(forms.SettingsForm(formdata=None, data=data), ports)
@@ -257,7 +260,7 @@ def create() -> Answer:
     held = call("settings")
     if held["formed"]:
         return redirect(url_for(".index"))
-    ports = pages.ports()
+    ports = web_page.ports()
     form = forms.SettingsForm()
     form.offer(ports, own_id=held["node_id"])
     if not form.validate_on_submit():
@@ -315,13 +318,13 @@ def join_page() -> Answer:
     """Ask for the other gateway's address and code."""
     if _formed():
         return redirect(url_for(".index"))
-    return _join_page(forms.JoinForm(formdata=None), pages.ports())
+    return _join_page(forms.JoinForm(formdata=None), web_page.ports())
 
 
 @needs("administer")
 def join() -> Answer:
     """Join the other gateway's cluster."""
-    ports = pages.ports()
+    ports = web_page.ports()
     form = forms.JoinForm()
     form.offer(ports)
     if not form.validate_on_submit():
@@ -459,3 +462,23 @@ def _formed() -> bool:
 
 def _peer_id(held: dict[str, Any]) -> str:
     return next((str(node["node_id"]) for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"]), "")
+
+
+# The page on which an operator ends this gateway's wait for the other one.
+
+
+@needs("administer")
+def take_over_page() -> Answer:
+    """Say what taking over may do."""
+    return page("take_over", form=forms.TakeOverForm(formdata=None), **status_context(call("status")))
+
+
+@needs("administer")
+def take_over() -> Answer:
+    """Take over."""
+    form = forms.TakeOverForm()
+    if not form.validate_on_submit():
+        return page("take_over", form=form, **status_context(call("status"))), 422
+    call("take_over", by=form.by.data)
+    flash(_("This gateway takes the virtual IPs now."), FLASH)
+    return redirect(url_for(".index"), 303)

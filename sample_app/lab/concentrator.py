@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flask_hsmx_cluster.services.pppd import quoted
+from flask_hsmx_cluster.pppoe.pppd import quoted
 
 from .namespace import Namespace, run
 

@@ -15,9 +15,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.agent.heartbeat.reign import LINK
 from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.errors import AgentUnavailable
+from flask_hsmx_cluster.linux.file_io import LINK
 
 from .namespace import PATIENCE_S, LabError, Namespace
 from .postgres import PostgresServer

@@ -16,8 +16,8 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from flask_hsmx_cluster.replication import guard, promotion
-from flask_hsmx_cluster.replication.database import Connection
+from flask_hsmx_cluster.replication import promotion, write_fence
+from flask_hsmx_cluster.replication.connections import Connection
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab import LabError
 from sample_app.lab.postgres import PostgresServer, binaries
@@ -143,7 +143,7 @@ def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
     for turn in range(TURNS):
         for arm in orders[turn % len(orders)]:
             if arm != "bare":
-                (guard.arm if arm == "guarded" else _disarm)(active.connection, scope)
+                (write_fence.arm if arm == "guarded" else _disarm)(active.connection, scope)
             rates[arm].append(_rate(arms[arm]))
             active.connection.execute("DELETE FROM hsmx_cluster.commit_check")  # as its agent does
     middle = {arm: statistics.median(found) for arm, found in rates.items()}
@@ -154,7 +154,7 @@ def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
 
 
 def _disarm(connection: Connection, _scope: Scope) -> None:
-    guard.disarm(connection)
+    write_fence.disarm(connection)
 
 
 def _rate(server: PostgresServer) -> float:

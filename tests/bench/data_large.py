@@ -18,10 +18,9 @@ from functools import partial
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import channel, forming, synchrony
-from flask_hsmx_cluster.replication.database import connect, one
-from flask_hsmx_cluster.replication.following import Progress
-from flask_hsmx_cluster.replication.gateways import Gateways
+from flask_hsmx_cluster.replication import commit_mode, follow, subscriptions
+from flask_hsmx_cluster.replication.connections import Gateways, connect, fetch_one
+from flask_hsmx_cluster.replication.follow import Progress
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
@@ -128,8 +127,8 @@ def _large_transaction(kind: str) -> Iterator[Run]:
             active = pair.ready()
             with pair.clients() as clients, server_of(active).connect(user="hsmx") as connection:
                 connection.execute(f"INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS // 2}) n")
-                committed, position = time.monotonic(), one(connection, "SELECT pg_current_wal_lsn()::text")
-                while one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
+                committed, position = time.monotonic(), fetch_one(connection, "SELECT pg_current_wal_lsn()::text")
+                while fetch_one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
                     if time.monotonic() > committed + FORMED_WITHIN_S:
                         raise LabError("the other gateway does not get past the transaction")
                     time.sleep(0.2)
@@ -158,7 +157,7 @@ def _forming() -> Iterator[Run]:
         a.promote(1)
         a.connection.execute(_FILL.format(first=LARGE, last=LARGE + ROWS - 1).encode())
         a.connection.execute("VACUUM ANALYZE voucher")
-        size = one(a.connection, "SELECT pg_total_relation_size('voucher')")
+        size = fetch_one(a.connection, "SELECT pg_total_relation_size('voucher')")
         print(f"{size / 1e9:.2f} GB", file=sys.stderr)
 
         def run() -> Figures:
@@ -167,8 +166,8 @@ def _forming() -> Iterator[Run]:
             began = time.monotonic()
             _first_copy(a, b)
             ours_s = time.monotonic() - began
-            wait_until(lambda: synchrony.follower(a.connection, a.slot).streaming)
-            channel.forget_subscriptions(b.connection)
+            wait_until(lambda: commit_mode.follower(a.connection, a.slot).streaming)
+            subscriptions.forget_subscriptions(b.connection)
             return {"forming_10m_ratio": ours_s / theirs_s, "forming_10m": ours_s}
 
         yield run
@@ -181,7 +180,7 @@ def _first_copy(active: Side, passive: Side) -> None:
             lambda **parameters: connect(active.server.dsn, **parameters),
             make_conninfo(active.server.dsn, user=FOLLOWER, password=PASSWORD), passive.node_id, active.node_id,
         )  # fmt: skip
-        forming.first_copy(between, passive.scope, "its system", Progress())
+        follow.first_copy(between, passive.scope, "its system", Progress())
 
 
 def _dump(source: PostgresServer, target: PostgresServer) -> float:
@@ -202,7 +201,7 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
             subprocess.run(into, stdin=dump.stdout, capture_output=True, check=True)
         took_s = time.monotonic() - began
         with target.connect(dbname="plain") as connection:
-            if one(connection, "SELECT count(*) FROM voucher") != ROWS:
+            if fetch_one(connection, "SELECT count(*) FROM voucher") != ROWS:
                 raise LabError("pg_dump did not copy all rows")
         return took_s
     finally:

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.decision.arbiter import ANSWER_MOST_S
 from flask_hsmx_cluster.decision.bounds import Fault, Site, relieved_s
 from flask_hsmx_cluster.decision.bounds import bound as stated
 from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
-from flask_hsmx_cluster.words import promise
+from flask_hsmx_cluster.text import promise
 from sample_app.lab.sales import ANSWER_MOST_S as SALE_MOST_S
 from tests.simulation.services import SILENT_LEASES
 

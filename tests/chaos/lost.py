@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable
 
 from psycopg import sql
 
-from flask_hsmx_cluster.replication import aside
-from flask_hsmx_cluster.replication.database import table
+from flask_hsmx_cluster.replication.connections import table
+from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.schema import installed
 from sample_app.lab.postgres import PostgresServer
 
@@ -36,7 +36,9 @@ def lost(active: PostgresServer, servers: Iterable[PostgresServer], names: Colle
 
 def _kept(server: PostgresServer) -> set[str]:
     with server.connect() as connection:
-        copies = [(copy.table, table(one.name, copy.copy)) for one in aside.sets(connection) for copy in one.listed]
+        copies = [
+            (copy.table, table(one.name, copy.copy)) for one in archived_copies.sets(connection) for copy in one.listed
+        ]
         if installed(connection):
             copies.append(("hsmx_cluster.quarantine", table("hsmx_cluster", "quarantine")))
         queries = [sql.SQL(_KEPT[whole]).format(where) for whole, where in copies if whole in _KEPT]

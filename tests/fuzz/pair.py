@@ -13,26 +13,25 @@ from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.agent.data.side import CREDENTIALS
-from flask_hsmx_cluster.agent.files.side import FilesSide
-from flask_hsmx_cluster.agent.notify.collect import MOST_TOLD
-from flask_hsmx_cluster.agent.notify.side import TAKEN_MOST
-from flask_hsmx_cluster.agent.peer.sealed import MAX_REMEMBERED, open_answer, seal_request
-from flask_hsmx_cluster.agent.preflight import data as preflight_data
-from flask_hsmx_cluster.agent.revisions.model import MAX_LINEAGE, Revision
-from flask_hsmx_cluster.agent.services.conntrack import ConntrackSide
-from flask_hsmx_cluster.agent.services.pppoe import PPPoESide
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
-from flask_hsmx_cluster.files.declare import Files, Tree
-from flask_hsmx_cluster.notify.news import News
-from flask_hsmx_cluster.settings.pppoe import MAX_CONNECTIONS
+from flask_hsmx_cluster.files.config import Files, Tree
+from flask_hsmx_cluster.files.manager import FilesManager
+from flask_hsmx_cluster.notify.manager import MOST_TOLD, TAKEN_MOST
+from flask_hsmx_cluster.notify.message import Notice
+from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, open_answer, seal_request
+from flask_hsmx_cluster.pppoe.config import MAX_CONNECTIONS
+from flask_hsmx_cluster.pppoe.manager import PPPoEManager
+from flask_hsmx_cluster.replication import preflight as replication_preflight
+from flask_hsmx_cluster.replication.manager import CREDENTIALS
+from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
+from flask_hsmx_cluster.settings.revisions import MAX_LINEAGE, Revision
 from tests.unit.gateways import World, in_memory, without_real_links
-from tests.unit.test_data_desk import Link
-from tests.unit.test_forming_data import Database
+from tests.unit.replication.test_forming import Database
+from tests.unit.replication.test_quarantine_admin import Link
 
 from .target import Broken
 
-NEWS = News("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
+NEWS = Notice("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
 ADDRESS_OF = {"A": "10.9.0.1", "B": "10.9.0.2"}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 _SHOWN = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable": [], "unreadable_count": 0}
@@ -76,8 +75,8 @@ class FuzzPair:
         patch = pytest.MonkeyPatch()
         self._stack.callback(patch.undo)
         without_real_links(patch)
-        patch.setattr(preflight_data, "_silent", lambda route, port: "")
-        patch.setattr("flask_hsmx_cluster.network.nftables.ruleset", _no_ruleset)
+        patch.setattr(replication_preflight, "_silent", lambda route, port: "")
+        patch.setattr("flask_hsmx_cluster.linux.nftables.ruleset", _no_ruleset)
         self._root = self._stack.enter_context(in_memory())
         self._formed, self._number = formed, 0
         self._begin()
@@ -98,12 +97,12 @@ class FuzzPair:
             service, config = gateway.service, gateway.config
             files = Files((Tree("portal", "/srv/portal"),))
             object.__setattr__(config, "files", files.to_json())
-            side = FilesSide(service._cluster, service._exchange, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
+            side = FilesManager(service._cluster, service._exchange, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
             side._own = {"key": KEY, "secret": "5" * 64}
             service._files = side
             shown: Any = SimpleNamespace(shown=lambda key: {}, command=lambda *one, **wish: None)
-            ConntrackSide(service._cluster, service._exchange, shown.shown)
-            PPPoESide(service._cluster, service._exchange, shown)
+            ConntrackMonitor(service._cluster, service._exchange, shown.shown)
+            PPPoEManager(service._cluster, service._exchange, shown)
             service._notifier._send = _not_sent  # type: ignore[assignment]
 
     def _share(self) -> None:

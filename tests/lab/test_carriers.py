@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.clerk import Clerk
-from flask_hsmx_cluster.agent.heartbeat.frames import PortFrames
-from flask_hsmx_cluster.agent.heartbeat.loop import HeartbeatLoop
-from flask_hsmx_cluster.agent.heartbeat.reign import ReignMemory
-from flask_hsmx_cluster.agent.heartbeat.standing import DataStanding
-from flask_hsmx_cluster.agent.membership import Key, Membership
+from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
+from flask_hsmx_cluster.heartbeat.announcements import PortFrames
+from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
+from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.heartbeat.startup import TermMemory
+from flask_hsmx_cluster.heartbeat.topology import Key, Membership
 from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
 from sample_app.lab import Lab
 
@@ -44,8 +44,8 @@ class Ledger:
     def reserve_term(self, _upto: int) -> None:
         self._meanwhile()
 
-    def standing(self) -> DataStanding:
-        return DataStanding()
+    def standing(self) -> DataFreshness:
+        return DataFreshness()
 
     def peer_macs(self) -> dict[str, bytes]:
         return {}
@@ -74,7 +74,9 @@ def test_a_carrier_that_changes_while_settings_come_into_force_is_known(
     with lab.a.namespace.entered():
         link("down" if state == "up" else "up")
         during: dict[str, Callable[[], None]] = {change: lambda: link(state)}
-        loop = HeartbeatLoop(Clerk(Ledger(lambda: during.pop("first", lambda: None)())), ReignMemory(tmp_path), 5555)  # type: ignore[arg-type]
+        loop = HeartbeatLoop(
+            StoreWriter(Ledger(lambda: during.pop("first", lambda: None)())), TermMemory(tmp_path), 5555
+        )  # type: ignore[arg-type]
 
         def build(membership: Membership, _found: object) -> dict[str, PortFrames]:
             if membership.revision == 2:

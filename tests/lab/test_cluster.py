@@ -18,9 +18,9 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.neighbours import LEARNED_S
-from flask_hsmx_cluster.network.announce import FrameRequest, build_frames
-from flask_hsmx_cluster.network.wire import PortSocket
+from flask_hsmx_cluster.decision.evidence import LEARNED_S
+from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
 from sample_app.lab.namespace import PATIENCE_S, Namespace
 

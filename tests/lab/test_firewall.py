@@ -11,8 +11,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.firewall.rules import Peer, rules, services
-from flask_hsmx_cluster.firewall.text import TABLE, nftables
+from flask_hsmx_cluster.firewall.rules import TABLE, Peer, nftables, rules, services
 from sample_app.lab import Gateway, Lab, LabError, Namespace, form, wait_for_roles
 from sample_app.machines import APP, Machines
 

@@ -11,11 +11,11 @@ from ipaddress import ip_interface
 import pytest
 
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.network.addresses import AddressLease, placed
-from flask_hsmx_cluster.network.announce import FrameRequest, build_frames
-from flask_hsmx_cluster.network.netlink import MonitorSocket, RequestSocket
-from flask_hsmx_cluster.network.ports import Port, prepare_port, read_ports
-from flask_hsmx_cluster.network.wire import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.linux.netlink import MonitorSocket, RequestSocket
+from flask_hsmx_cluster.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
 from sample_app.lab import Gateway, Lab, Pinger, neighbour
 from sample_app.lab.namespace import PATIENCE_S
 

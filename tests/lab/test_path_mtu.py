@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.datagram import Refusal
+from flask_hsmx_cluster.heartbeat.datagram import DropReason
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import ends
 from sample_app.lab.sshd import PROGRAM
@@ -91,7 +91,7 @@ def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
     assert found["backup"].endswith("gateway-a to gateway-b packets of 1492 bytes arrive, those of 1500 do not.")
     assert "(Ethernet). From gateway-b to gateway-a packets of 1400 bytes arrive" in found["lan0 (Ethernet)"]
     wait_for_holes(lab)
-    assert not lab.a.call("status")["counters"][Refusal.MALFORMED.value], "the heartbeat hears no probe"
+    assert not lab.a.call("status")["counters"][DropReason.MALFORMED.value], "the heartbeat hears no probe"
 
 
 @pytest.mark.thorough

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.services import probes
+from flask_hsmx_cluster.services import guest_checks
 from sample_app.lab import Lab, Namespace
 from sample_app.lab.internet import Internet
 
@@ -42,7 +42,7 @@ def finds(words: str, where: Namespace, probe: Callable[..., None], *arguments: 
         try:
             with where.entered():
                 probe(*arguments, 0.3)
-        except probes.NotServed as error:
+        except guest_checks.NotServed as error:
             return f"{error} [{'upstream' if error.upstream else 'here'}]"
         return "served"
 
@@ -60,12 +60,12 @@ def test_dhcp(wires: Lab, server: str, tmp_path: Path) -> None:
     }}))  # fmt: skip
     kea = ("env", f"KEA_PIDFILE_DIR={tmp_path}", "KEA_LOCKFILE_DIR=none", server, "-c", str(tmp_path / "kea.json"))
     dnsmasq = (*DNSMASQ, "--no-ping", "--leasefile-ro", "--dhcp-range=10.0.0.200,10.0.0.201")
-    finds("offers no address. [here]", wires.a.namespace, probes.dhcp, "lan0", "10.0.0.1")
+    finds("offers no address. [here]", wires.a.namespace, guest_checks.dhcp, "lan0", "10.0.0.1")
     with running(wires.a.namespace, *(dnsmasq if server == "dnsmasq" else kea)):
         for gateway in wires.gateways:
-            finds("served", gateway.namespace, probes.dhcp, "lan0", "10.0.0.1")
-        finds("does not name 10.0.0.100", wires.b.namespace, probes.dhcp, "lan0", "10.0.0.100")
-    finds("No such device", wires.a.namespace, probes.dhcp, "lan9", "10.0.0.1")
+            finds("served", gateway.namespace, guest_checks.dhcp, "lan0", "10.0.0.1")
+        finds("does not name 10.0.0.100", wires.b.namespace, guest_checks.dhcp, "lan0", "10.0.0.100")
+    finds("No such device", wires.a.namespace, guest_checks.dhcp, "lan9", "10.0.0.1")
 
 
 @pytest.mark.parametrize("address", ["10.0.0.1", "fd00:0:0:1::1"])
@@ -73,31 +73,33 @@ def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, add
     a, b = wires.a.namespace, wires.b.namespace
     with a.socket(socket.AF_INET6, socket.SOCK_DGRAM) as hanging:
         hanging.bind(("::", 53))
-        finds("timed out. [here]", b, probes.dns, address, "a.example")
+        finds("timed out. [here]", b, guest_checks.dns, address, "a.example")
     with running(a, *DNSMASQ, f"--address=/a.example/{address}", "--address=/no.example/", "--server=10.0.0.254"):
-        finds("served", b, probes.dns, address, "a.example")
-        finds("NXDOMAIN. [upstream]", b, probes.dns, address, "no.example")
-        finds("servers. [upstream]", b, probes.dns, address, "far.example")
+        finds("served", b, guest_checks.dns, address, "a.example")
+        finds("NXDOMAIN. [upstream]", b, guest_checks.dns, address, "no.example")
+        finds("servers. [upstream]", b, guest_checks.dns, address, "far.example")
 
 
 def test_the_uplink_is_tried_through_the_guests_nat(wires: Lab) -> None:
     a, asked = wires.a.namespace, ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
     with contextlib.closing(Internet(wires)):
-        finds("[upstream]", a, probes.uplink, *asked)
+        finds("[upstream]", a, guest_checks.uplink, *asked)
         a.ip(f"addr add {wires.wan_ip}/24 dev wan0", f"route add default via {wires.wan_router}")
-        finds("served", a, probes.uplink, *asked)
-        finds("served", a, probes.portal, wires.outside, 80, "/100000")
-        finds("refused", a, probes.portal, wires.outside, 81, "/")
+        finds("served", a, guest_checks.uplink, *asked)
+        finds("served", a, guest_checks.portal, wires.outside, 80, "/100000")
+        finds("refused", a, guest_checks.portal, wires.outside, 81, "/")
         a.run("nft", "flush ruleset")
-        finds("NAT or a route is wrong. [here]", a, probes.uplink, *asked)
+        finds("NAT or a route is wrong. [here]", a, guest_checks.uplink, *asked)
         a.sysctl({"net/ipv4/ip_forward": 0})
-        finds("does not forward", a, probes.uplink, *asked)
+        finds("does not forward", a, guest_checks.uplink, *asked)
 
 
 def test_only_a_neighbour_asks_through_the_wire(wires: Lab) -> None:
     wires.b.namespace.ip("route add 10.5.0.0/16 via 10.0.0.1")
     with wires.b.namespace.entered():
-        found = [probes.own_address_beside(one, "lan0") for one in ("10.0.0.9", "fd00:0:0:1::9", "10.5.0.1", "fd05::1")]
-        assert probes.answers_ping("10.0.0.1", 60) and probes.answers_ping("fd00:0:0:1::1", 60)
-        assert not probes.answers_ping("10.0.0.9", 0.1)
+        found = [
+            guest_checks.own_address_beside(one, "lan0") for one in ("10.0.0.9", "fd00:0:0:1::9", "10.5.0.1", "fd05::1")
+        ]
+        assert guest_checks.answers_ping("10.0.0.1", 60) and guest_checks.answers_ping("fd00:0:0:1::1", 60)
+        assert not guest_checks.answers_ping("10.0.0.9", 0.1)
     assert found == ["10.0.0.2", "fd00:0:0:1::2", "", ""]

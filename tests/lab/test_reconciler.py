@@ -10,12 +10,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.devices import mac_of, ports_now
-from flask_hsmx_cluster.agent.heartbeat.reconciler import Reconciler
-from flask_hsmx_cluster.network.addresses import AddressLease, placed
-from flask_hsmx_cluster.network.echo import EchoSocket, Question
-from flask_hsmx_cluster.network.netlink import KernelRoute, RequestSocket
-from flask_hsmx_cluster.network.ports import prepare_port
+from flask_hsmx_cluster.heartbeat.devices import mac_of, ports_now
+from flask_hsmx_cluster.heartbeat.reconciler import Reconciler
+from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.netlink import KernelRoute, RequestSocket
+from flask_hsmx_cluster.linux.ping import EchoSocket, Question
+from flask_hsmx_cluster.linux.ports import prepare_port
 from sample_app.lab import Lab
 
 from .hotel import wait_until

@@ -13,13 +13,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.advertiser import FIRST_EVERY_S
-from flask_hsmx_cluster.network.router_advertisement import (
-    Advertisement,
-    AdvertisingSocket,
-    encode,
-    virtual_link_local,
-)
+from flask_hsmx_cluster.heartbeat.router_advertiser import FIRST_EVERY_S
+from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, virtual_link_local
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
 from ..waiting import within

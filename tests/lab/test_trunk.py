@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from flask_hsmx_cluster.network.wire import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
+from flask_hsmx_cluster.linux.packet_socket import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 
 from ..fuzz.targets.frame import arp

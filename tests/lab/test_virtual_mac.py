@@ -9,14 +9,14 @@ from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.devices import lease_of
-from flask_hsmx_cluster.agent.membership import Membership
-from flask_hsmx_cluster.network.addresses import AddressLease, placed
-from flask_hsmx_cluster.network.netlink import RequestSocket
-from flask_hsmx_cluster.network.ports import prepare_port, read_ports
-from flask_hsmx_cluster.network.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
+from flask_hsmx_cluster.heartbeat.devices import lease_of
+from flask_hsmx_cluster.heartbeat.topology import Membership
+from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.netlink import RequestSocket
+from flask_hsmx_cluster.linux.ports import prepare_port, read_ports
+from flask_hsmx_cluster.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
+from flask_hsmx_cluster.networks.config import Route
 from flask_hsmx_cluster.settings.model import Node, Settings, VirtualIP
-from flask_hsmx_cluster.settings.networks import Route
 from sample_app.lab import ArpWatch, Gateway, Lab, Pinger, form, neighbour, wait_for_roles
 
 from .hotel import wait_until

@@ -8,10 +8,10 @@ from typing import Any
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import (
-    Beat,
     Cause,
     CauseKind,
-    Kind,
+    Heartbeat,
+    MessageType,
     Path,
     Phase,
     Plan,
@@ -45,8 +45,10 @@ def plan(peer: bool = True, data: bool = False, ports: int = 1) -> Plan:
     )
 
 
-def beat(role: Role = Role.ACTIVE, kind: Kind = Kind.BEAT, **changes: Any) -> Beat:
-    return Beat(kind=kind, role=role, term=Term(1, B), lease_left_ms=1900, ports=(PortReport(MAC, True),), **changes)
+def beat(role: Role = Role.ACTIVE, kind: MessageType = MessageType.BEAT, **changes: Any) -> Heartbeat:
+    return Heartbeat(
+        kind=kind, role=role, term=Term(1, B), lease_left_ms=1900, ports=(PortReport(MAC, True),), **changes
+    )
 
 
 def passive(ports: int = 1, peer: bool = True, data: bool = False) -> Core:
@@ -75,5 +77,5 @@ def kinds(effects: Iterable[events.Effect]) -> set[type]:
     return {type(effect) for effect in effects}
 
 
-def sent(effects: Iterable[events.Effect]) -> set[Kind]:
+def sent(effects: Iterable[events.Effect]) -> set[MessageType]:
     return {effect.kind for effect in effects if isinstance(effect, events.Send)}

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Kind, Motive, Path, Phase, Role
-from flask_hsmx_cluster.decision.restart import RESTART_S
+from flask_hsmx_cluster.decision.graceful_restart import RESTART_S
+from flask_hsmx_cluster.decision.model import HandoverReason, MessageType, Path, Phase, Role
 
 from .cores import ADDRESS, DATABASE, MAC, NO_CARRIER, NOW, TIMING, YES_NO, B, active, beat, passive, sent
 from .tables import Column, Table
@@ -20,7 +20,7 @@ ADDRESSES = Column("its addresses", {"are there": (True,), "still wait for the d
 def an_active(there: bool, under_way: bool) -> Core:
     core = active()
     if under_way:
-        core.active.begin_handover(Motive.HEALTH)
+        core.active.begin_handover(HandoverReason.HEALTH)
     if not there:
         core.renewed_at = None
     core._drain()
@@ -30,7 +30,7 @@ def an_active(there: bool, under_way: bool) -> Core:
 # Roles that people move ----------------------------------------------------------------------------------------
 
 
-def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: Motive) -> str:
+def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: HandoverReason) -> str:
     core = an_active(there, under_way) if role is Role.ACTIVE else passive()
     now = core.now + (0.0 if heard else 1.0)
     if reached != "yes":
@@ -38,7 +38,7 @@ def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: st
     if reached == "neither":
         core.health.causes.add(NO_CARRIER)
     effects = core.handle(events.FailoverRequested(motive), now)
-    return "**offers** the role" if Kind.OFFER in sent(effects) else "refuses, and says why"
+    return "**offers** the role" if MessageType.OFFER in sent(effects) else "refuses, and says why"
 
 
 FAIL_OVER = Table(
@@ -58,8 +58,8 @@ FAIL_OVER = Table(
         Column(
             "you",
             {
-                "ask, or begin maintenance": (Motive.REQUEST, Motive.MAINTENANCE),
-                "stop the agent": (Motive.STOP,),
+                "ask, or begin maintenance": (HandoverReason.REQUEST, HandoverReason.MAINTENANCE),
+                "stop the agent": (HandoverReason.STOP,),
             },
         ),
     ),
@@ -122,7 +122,7 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
         core.now = now
         core.peer, core.peer_at = told, now - (1.0 if standing == "silent" else 0.0)
         core.preference.step()
-    return "**offers** the role" if Kind.OFFER in sent(core._drain()) else "keeps the role"
+    return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
 
 
 RETURN = Table(
@@ -169,8 +169,8 @@ def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
             if isinstance(effect, events.Extend):
                 lease_s = effect.lease_s
                 answers += core.handle(events.Renewed(now, extended=True), now)
-            elif effect == events.Send(Kind.OFFER, motive=Motive.RESTART) and other == "waits":
-                ready = beat(Role.PASSIVE, Kind.READY, motive=Motive.RESTART)
+            elif effect == events.Send(MessageType.OFFER, motive=HandoverReason.RESTART) and other == "waits":
+                ready = beat(Role.PASSIVE, MessageType.READY, motive=HandoverReason.RESTART)
                 answers += core.handle(events.Heard("sync", ready), now)
         now += 0.01
         effects = answers or core.wake(now)
@@ -209,7 +209,7 @@ RESTART = Table(
 def other_restarts(over: bool, answers: bool, cables: bool) -> str:
     core = passive()
     core.replan(replace(core.plan, paths=(Path("sync", "sync", "sync0", direct=True),)), NOW)
-    goodbye = replace(beat(kind=Kind.BYE, motive=Motive.RESTART), lease_left_ms=RESTART_S * 1000)
+    goodbye = replace(beat(kind=MessageType.BYE, motive=HandoverReason.RESTART), lease_left_ms=RESTART_S * 1000)
     core.handle(events.Heard("sync", beat()), NOW)
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
     core.handle(events.Heard("sync", goodbye), NOW)

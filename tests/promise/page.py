@@ -6,7 +6,7 @@ import re
 
 from flask_hsmx_cluster.decision.bounds import Bound, Fault, Site, Step, bound
 from flask_hsmx_cluster.decision.model import NEVER, Timing
-from flask_hsmx_cluster.words import promise as words
+from flask_hsmx_cluster.text import promise as words
 from tests.simulation.hard_cases import HARD_CASES
 
 from .questions import SECTIONS, TABLES

@@ -8,17 +8,8 @@ from typing import Any
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.evidence import Reading
-from flask_hsmx_cluster.decision.judge import Standing
-from flask_hsmx_cluster.decision.model import (
-    NO_TERM,
-    Beat,
-    Kind,
-    Motive,
-    Phase,
-    Role,
-    Start,
-    Term,
-)
+from flask_hsmx_cluster.decision.model import NO_TERM, HandoverReason, Heartbeat, MessageType, Phase, Role, Start, Term
+from flask_hsmx_cluster.decision.tables import Standing
 
 from .cores import (
     ADDRESS,
@@ -56,7 +47,7 @@ DATA = {"newer here": ((1, 0),), "newer there": ((0, 1),), "alike": ((1, 1), (0,
 NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 
-def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[Core, Beat]:
+def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[Core, Heartbeat]:
     """Return a passive gateway past its boot hold, and what it will hear of the other one."""
     core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
@@ -178,7 +169,7 @@ def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) ->
     if not taken:
         core.renewed_at = None
     if under_way:
-        core.active.begin_handover(Motive.REQUEST)
+        core.active.begin_handover(HandoverReason.REQUEST)
     told = {
         "passive": beat(Role.PASSIVE, causes=theirs),
         "listens": beat(Role.PASSIVE, causes=theirs, listening=True),
@@ -192,7 +183,7 @@ def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) ->
         core.brake.moved(core.now, frozenset(mine))
     core._drain()
     core.active.move_for_health()
-    return "**offers** the role" if Kind.OFFER in sent(core._drain()) else "keeps the role"
+    return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
 
 
 MOVES = Table(
@@ -219,7 +210,7 @@ MOVES = Table(
 )  # fmt: skip
 
 
-def offered(clone: bool, carrier: bool, motive: Motive, busy: tuple[bool, bool], health: Any) -> str:
+def offered(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool, bool], health: Any) -> str:
     core = passive()
     mine, theirs = health
     core.health.causes = set(mine)
@@ -228,8 +219,8 @@ def offered(clone: bool, carrier: bool, motive: Motive, busy: tuple[bool, bool],
     if listening:
         core.phase = Phase.LISTENING
     core._clone_at = core.now if clone else float("-inf")
-    effects = core.handle(events.Heard("sync", beat(kind=Kind.OFFER, motive=motive, causes=theirs)), core.now)
-    return "**ready**" if Kind.READY in sent(effects) else "not ready"
+    effects = core.handle(events.Heard("sync", beat(kind=MessageType.OFFER, motive=motive, causes=theirs)), core.now)
+    return "**ready**" if MessageType.READY in sent(effects) else "not ready"
 
 
 OFFERED = Table(
@@ -241,10 +232,10 @@ OFFERED = Table(
         Column(
             "because",
             {
-                "the other one's agent is stopped": (Motive.STOP,),
-                "the other one is ill": (Motive.HEALTH,),
+                "the other one's agent is stopped": (HandoverReason.STOP,),
+                "the other one is ill": (HandoverReason.HEALTH,),
                 "an operator asked, maintenance, or this one is preferred": (
-                    Motive.REQUEST, Motive.MAINTENANCE, Motive.PREFERRED,
+                    HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
             },
         ),
@@ -260,7 +251,7 @@ OFFERED = Table(
 )  # fmt: skip
 
 
-def last_writes(motive: Motive, ok: bool) -> str:
+def last_writes(motive: HandoverReason, ok: bool) -> str:
     core = active()
     core.active.begin_handover(motive)
     core._drain()
@@ -276,9 +267,9 @@ LAST_WRITES = Table(
         Column(
             "because",
             {
-                "its agent is stopped, or it is ill": (Motive.STOP, Motive.HEALTH),
+                "its agent is stopped, or it is ill": (HandoverReason.STOP, HandoverReason.HEALTH),
                 "an operator asked, maintenance, or the other one is preferred": (
-                    Motive.REQUEST, Motive.MAINTENANCE, Motive.PREFERRED,
+                    HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
             },
         ),
@@ -290,9 +281,9 @@ LAST_WRITES = Table(
 
 def granted(after_s: float, taken_back: bool) -> str:
     core = passive()
-    core.handle(events.Heard("sync", beat(kind=Kind.OFFER)), core.now)
+    core.handle(events.Heard("sync", beat(kind=MessageType.OFFER)), core.now)
     now = core.now + after_s
-    core.handle(events.Heard("sync", beat(Role.PASSIVE, Kind.GRANT)), now)
+    core.handle(events.Heard("sync", beat(Role.PASSIVE, MessageType.GRANT)), now)
     if taken_back:
         core.handle(events.Heard("sync", beat()), now)
     core.wake(now)

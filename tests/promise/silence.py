@@ -8,20 +8,20 @@ from dataclasses import replace
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.evidence import PortEvidence, Reading
-from flask_hsmx_cluster.decision.expiry import grace_s
 from flask_hsmx_cluster.decision.model import (
     Cause,
     CauseKind,
-    Kind,
-    Motive,
+    HandoverReason,
+    MessageType,
     Path,
     Phase,
     Role,
     Start,
     Term,
+    grace_s,
 )
-from flask_hsmx_cluster.decision.passive import SEEN_BEFORE_S, Burst, Hold
-from flask_hsmx_cluster.words.promise import at_most
+from flask_hsmx_cluster.decision.passive import SEEN_BEFORE_S, LeaseWait, ProbeRound
+from flask_hsmx_cluster.text.promise import at_most
 
 from .cores import (
     ADDRESS,
@@ -103,7 +103,7 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
         core.health.causes.add(Cause(CauseKind.NO_REFERENCE))
     core._clone_at = after if clone else float("-inf")
     core.now = after
-    core.passive._judge(Burst("", after - 0.05, sent=5))
+    core.passive._judge(ProbeRound("", after - 0.05, sent=5))
     if core.role is Role.ACTIVE:
         return "**claims** with what works" if "gates postpone" in str(core._drain()) else "**claims**"
     return {Phase.HOLDING: "**holds**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
@@ -161,7 +161,7 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
     if address == "no carrier":
         core.handle(events.Carrier("lan0", False), now)
     core._clone_at = now if clone else float("-inf")
-    core.phase, core.passive.hold = Phase.HOLDING, Hold(since, now - since_lease_s, now)
+    core.phase, core.passive.hold = Phase.HOLDING, LeaseWait(since, now - since_lease_s, now)
     core.wake(now)
     if core.role is Role.PASSIVE:
         return "holds on"
@@ -217,7 +217,7 @@ def patience(end: str, settings: str, stood_still_s: float) -> str:
     if settings == "expected":
         core.handle(events.SettingsExpected(), last)
     if end == "goodbye":
-        core.handle(events.Heard("sync", beat(kind=Kind.BYE, motive=Motive.STOP)), last)
+        core.handle(events.Heard("sync", beat(kind=MessageType.BYE, motive=HandoverReason.STOP)), last)
     elif end == "carrier":
         core.handle(events.Carrier("sync0", False), last)
     for ms in range(3000):

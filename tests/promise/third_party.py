@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import ArbiterUse, Role, Word
+from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Role
 
 from .cores import NOW, TIMING, YES_NO, active, beat, passive
 from .tables import Column, Table
 
 
-def doubt(role: Role, word: Word, required: bool) -> str:
+def doubt(role: Role, word: ArbiterReply, required: bool) -> str:
     """Return what comes of it within four leases."""
     core = active() if role is Role.ACTIVE else passive()
     use = ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
@@ -25,7 +25,7 @@ def doubt(role: Role, word: Word, required: bool) -> str:
         now = NOW + 1 + step * 0.01
         effects = core.wake(now)
         for effect in effects:
-            if isinstance(effect, events.AskArbiter) and word is not Word.SILENT:
+            if isinstance(effect, events.AskArbiter) and word is not ArbiterReply.SILENT:
                 core.handle(events.ArbiterAnswered(effect.turn, word, now), now)
             elif isinstance(effect, events.Renew):
                 core.handle(events.Renewed(now), now)
@@ -48,7 +48,8 @@ ARBITER = Table(
     (
         Column("role", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)}),
         Column("the arbiter says", {
-            "yes": (Word.GRANTED,), "no, the other one has its word": (Word.DENIED,), "nothing": (Word.SILENT,)}),
+            "yes": (ArbiterReply.GRANTED,), "no, the other one has its word": (ArbiterReply.DENIED,),
+            "nothing": (ArbiterReply.SILENT,)}),
         Column("it is required", YES_NO),
     ),
     doubt,

@@ -8,18 +8,17 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, catalogue, channel, followed, promotion, schema
-from flask_hsmx_cluster.replication.database import Connection, connect, one
-from flask_hsmx_cluster.replication.gateways import Gateways
+from flask_hsmx_cluster.replication import access, promotion, schema, subscriptions, table_checks
+from flask_hsmx_cluster.replication.catalog import shared_tables
+from flask_hsmx_cluster.replication.connections import Connection, Gateways, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine import Filter, QuarantinedRow, stream
+from flask_hsmx_cluster.replication.quarantine.store import Filter, QuarantinedRow, stream
 from flask_hsmx_cluster.replication.rejoin import Rejoined, rejoin
 from flask_hsmx_cluster.replication.scope import Scope, TableScope, mirror_trigger_sql
 from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.tables import shared_tables
-from flask_hsmx_cluster.replication.verify import Result, verify
+from flask_hsmx_cluster.replication.verify import VerifyResult, verify
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import FOLLOWER, PASSWORD, Pair
@@ -89,14 +88,14 @@ class TwoGateways:
             own.execute(tables)
             make_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
-            self.scope = scope = catalogue.present(own.connection, declared)
-            channel.publish(own.connection, scope)
+            self.scope = scope = table_checks.present(own.connection, declared)
+            subscriptions.publish(own.connection, scope)
             for statement in mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())
-            channel.make_slots(own.connection, scope, other.id)
-        channel.subscribe(self.b.connection, self.conninfo(self.a), scope, self.b.id)
-        publications = sum(channel.TAKES.values(), ())
-        followed.note(self.b.connection, shared_tables(self.a.connection, publications).values())
+            subscriptions.make_slots(own.connection, scope, other.id)
+        subscriptions.subscribe(self.b.connection, self.conninfo(self.a), scope, self.b.id)
+        publications = sum(subscriptions.TAKES.values(), ())
+        subscriptions.note(self.b.connection, shared_tables(self.a.connection, publications).values())
 
     def close(self) -> None:
         self.a.connection.close()
@@ -108,13 +107,13 @@ class TwoGateways:
 
     def settle(self, active: Gateway, passive: Gateway, most_s: float = 30) -> None:
         """Wait until everything written is applied."""
-        position = one(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
-        wait_for(lambda: bool(one(
+        position = fetch_one(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
+        wait_for(lambda: bool(fetch_one(
             active.connection,
             "SELECT count(*) = %s FROM pg_replication_slots WHERE slot_name = ANY(%s) AND active "
             "AND confirmed_flush_lsn >= %s::pg_lsn",
-            len(channel.subscriptions(self.scope)),
-            [channel.slot_of(name, passive.id) for name in channel.subscriptions(self.scope)], position,
+            len(subscriptions.subscriptions(self.scope)),
+            [subscriptions.slot_of(name, passive.id) for name in subscriptions.subscriptions(self.scope)], position,
         )), most_s, lambda: passive.server.log()[-3000:])  # fmt: skip
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
@@ -136,7 +135,7 @@ class TwoGateways:
             lambda **parameters: connect(active.server.dsn, **parameters), self.conninfo(active), own.id, active.id,
         )  # fmt: skip
 
-    def verify(self, active: Gateway, passive: Gateway, **parameters: Any) -> Result:
+    def verify(self, active: Gateway, passive: Gateway, **parameters: Any) -> VerifyResult:
         with connect(active.server.dsn) as one_side, connect(passive.server.dsn) as other_side:
             return verify(one_side, other_side, self.scope, passive.id, **parameters)
 

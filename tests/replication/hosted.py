@@ -6,10 +6,9 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, catalogue, channel, forming, guard, lives
-from flask_hsmx_cluster.replication.database import Connection, connect
-from flask_hsmx_cluster.replication.following import Progress
-from flask_hsmx_cluster.replication.gateways import Gateways
+from flask_hsmx_cluster.replication import access, follow, subscriptions, table_checks, timelines, write_fence
+from flask_hsmx_cluster.replication.connections import Connection, Gateways, connect
+from flask_hsmx_cluster.replication.follow import Progress
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope
@@ -31,7 +30,7 @@ class Hosted(TwoGateways):
                     connection.execute(statements.encode())
         super().__init__(pair, "", scope)
         for gateway in (self.a, self.b):
-            guard.arm(gateway.connection, self.scope)
+            write_fence.arm(gateway.connection, self.scope)
         self.promote(self.a, self.b)
 
     @staticmethod
@@ -47,21 +46,21 @@ class Hosted(TwoGateways):
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
         fork = super().promote(new, old)
-        lives.number(new.connection, new.id)
+        timelines.number(new.connection, new.id)
         return fork
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:
-        channel.forget_subscriptions(own.connection)
+        subscriptions.forget_subscriptions(own.connection)
         wait_for(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
         with connect(self.conninfo(active)) as peer:
-            forming.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
+            follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
 
     def renew(self, declared: Scope) -> None:
         """Do what both agents do when their checks have found a migration."""
         for gateway in (self.a, self.b):
-            self.scope = catalogue.present(gateway.connection, declared)
-            channel.publish(gateway.connection, self.scope)
-            guard.arm(gateway.connection, self.scope)
+            self.scope = table_checks.present(gateway.connection, declared)
+            subscriptions.publish(gateway.connection, self.scope)
+            write_fence.arm(gateway.connection, self.scope)
             access.grant_shared(gateway.connection)
 
     def migrate(self, statements: str) -> None:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import channel, guard, lives, promotion, schema, synchrony
-from flask_hsmx_cluster.replication.database import Connection, connect, one
+from flask_hsmx_cluster.replication import commit_mode, promotion, schema, subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.connections import Connection, connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.promotion import Fork
@@ -62,12 +62,12 @@ class Side:
         make_roles(self.connection, [])
         self.connection.execute("SET search_path = public")  # tests write as the host does, too
         schema.install(self.connection, self.node_id, self.peer_id)
-        channel.publish(self.connection, self.scope)
+        subscriptions.publish(self.connection, self.scope)
         for statement in mirror_trigger_sql(self.scope):
             self.connection.execute(statement.encode())
         if self._guarded:
-            guard.arm(self.connection, self.scope)
-        channel.make_slots(self.connection, self.scope, self.peer_id)
+            write_fence.arm(self.connection, self.scope)
+        subscriptions.make_slots(self.connection, self.scope, self.peer_id)
         self.sequences = Sequences(self.connection, self.scope)
 
     def close(self) -> None:
@@ -77,11 +77,11 @@ class Side:
     @property
     def slot(self) -> str:
         """The slot from which the other gateway's synchronous subscription reads."""
-        return channel.slot_of(SUBSCRIPTION, self.peer_id)
+        return subscriptions.slot_of(SUBSCRIPTION, self.peer_id)
 
     def promote(self, term: int, lease_s: float = 1000) -> Fork:
         fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
-        lives.number(self.connection, self.node_id)
+        timelines.number(self.connection, self.node_id)
         return fork
 
     def follow(self, active: Side, role: str = FOLLOWER) -> None:
@@ -89,23 +89,23 @@ class Side:
 
         :param role: as whom; the cluster's own is let in by no rule of a server that was set up for a cluster.
         """
-        channel.advance_slots(self.connection, self.scope, self.peer_id)
+        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
         if role != FOLLOWER:
             by_password = f"GRANT {BY_PASSWORD} TO {role}; ALTER ROLE {role} PASSWORD '{PASSWORD}'"
             active.connection.execute(by_password.encode())
         conninfo = make_conninfo(active.server.dsn, user=role, password=PASSWORD)
-        channel.subscribe(self.connection, conninfo, self.scope, self.node_id)
-        slots = [channel.slot_of(name, self.node_id) for name in channel.subscriptions(self.scope)]
+        subscriptions.subscribe(self.connection, conninfo, self.scope, self.node_id)
+        slots = [subscriptions.slot_of(name, self.node_id) for name in subscriptions.subscriptions(self.scope)]
         streaming = (
             "SELECT count(*) FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid "
             "WHERE r.state = 'streaming' AND s.slot_name = ANY(%s)"
         )
-        wait_until(lambda: one(active.connection, streaming, slots) == len(slots))
+        wait_until(lambda: fetch_one(active.connection, streaming, slots) == len(slots))
 
     def be_synchronous(self) -> None:
         """Let commits wait for the other gateway."""
-        synchrony.set_name(self.connection, SUBSCRIPTION)
-        wait_until(lambda: one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
+        commit_mode.set_name(self.connection, SUBSCRIPTION)
+        wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
 
     def tend_active(self) -> None:
         """Do once what the agent does every second while this gateway is active."""
@@ -115,8 +115,8 @@ class Side:
     def tend_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
         promotion.rehearse(self.promoter, self.sequences)
-        channel.advance_slots(self.connection, self.scope, self.peer_id)
-        channel.streams(self.connection)
+        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
+        subscriptions.streams(self.connection)
 
     def wait_for(self, active: Side) -> None:
         """Wait until everything that the active one has written is applied here."""

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.replication.access import (
     checked_addresses,
     peer_dsn,
 )
-from flask_hsmx_cluster.replication.credentials import Credentials
+from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.prepare import Preparation, prepare
 from flask_hsmx_cluster.replication.requirements import check
 from sample_app.lab.postgres import PostgresServer, free_port

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import channel
-from flask_hsmx_cluster.replication.database import one
+from flask_hsmx_cluster.replication import subscriptions
+from flask_hsmx_cluster.replication.connections import fetch_one
 from flask_hsmx_cluster.replication.names import APPLY_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
@@ -78,17 +78,17 @@ def test_a_change_may_wait_for_longer_than_the_host_lets_its_own_clients(sides: 
         "SELECT name FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')"
     ).fetchall():
         b.connection.execute(f"ALTER DATABASE {DATABASE} SET {limit} = '50ms'")
-    channel.forget_subscriptions(b.connection)
+    subscriptions.forget_subscriptions(b.connection)
     b.follow(a)
     worker = "SELECT pid FROM pg_stat_subscription WHERE subname = %s"
-    before = one(b.connection, worker, SUBSCRIPTION)
+    before = fetch_one(b.connection, worker, SUBSCRIPTION)
     with b.connection.transaction():
         b.connection.execute("LOCK TABLE hotel.guest")
         a.connection.execute("INSERT INTO hotel.guest (name) VALUES ('patient')")
-        wait_until(lambda: one(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
+        wait_until(lambda: fetch_one(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
         time.sleep(0.5)
     b.wait_for(a)
-    assert one(b.connection, worker, SUBSCRIPTION) == before
+    assert fetch_one(b.connection, worker, SUBSCRIPTION) == before
 
 
 def test_who_applies_may_do_nothing_else(sides: tuple[Side, Side]) -> None:

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.replication import aside, guard
+from flask_hsmx_cluster.replication import write_fence
+from flask_hsmx_cluster.replication.quarantine import archived_copies
 from sample_app.lab.postgres import PostgresServer, binaries
 
 from .conftest import DATABASE, OWNER, Pair
@@ -28,9 +29,9 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
     for gateway in (both.a, both.b):
         for name in TABLES:
             gateway.execute(f"ALTER TABLE {name} OWNER TO {OWNER}")
-        guard.arm(gateway.connection, SCOPE)
-        aside.keep(gateway.connection, [("public", "voucher")])
-    guard.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
+        write_fence.arm(gateway.connection, SCOPE)
+        archived_copies.keep(gateway.connection, [("public", "voucher")])
+    write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()
 

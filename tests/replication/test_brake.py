@@ -9,13 +9,13 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from flask_hsmx_cluster.replication import guard, promotion
-from flask_hsmx_cluster.replication.database import connect, one
+from flask_hsmx_cluster.replication import promotion, write_fence
+from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.pace import Pace
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Peer, Setup
+from flask_hsmx_cluster.replication.worker import Replicator
 from tests.bench.writers import Writers
 
 from .conftest import OWNER, Pair
@@ -65,8 +65,8 @@ def active(sides: tuple[Side, Side]) -> Side:
 
 def replicator_of(side: Side, synchronous: bool = True) -> Replicator:
     found = Replicator()
-    peer = Peer(side.peer_id, (), 0, "", "", "1234", "", "")
-    found._setup = Setup(side.server.dsn, side.node_id, peer, SCOPE, synchronous=synchronous)
+    peer = PeerDatabase(side.peer_id, (), 0, "", "", "1234", "", "")
+    found._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, SCOPE, synchronous=synchronous)
     return found
 
 
@@ -83,7 +83,7 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
 
 
 def be_slow(side: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
-    guard.brake(side.connection, ms, boot_time_s() + for_s)
+    write_fence.brake(side.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
@@ -97,7 +97,7 @@ def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side
     with client(active) as connection:
         be_slow(active)
         assert [each for each in statements if not slowed(connection, each)] == []
-        assert guard.renew(active.connection, 1, boot_time_s() + 1000)
+        assert write_fence.renew(active.connection, 1, boot_time_s() + 1000)
         assert slowed(connection, statements[0]), "a lease that goes on changes nothing"
         be_slow(active, 0)
         for each in statements:
@@ -128,7 +128,7 @@ def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
     be_slow(active)
     with client(active) as slow, ThreadPoolExecutor(1) as clients, client(active, autocommit=False) as other:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'slow'")
-        wait_until(lambda: one(active.connection, SLEEPERS, OWNER))
+        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
         other.execute("SELECT FROM t FOR UPDATE NOWAIT")
         other.rollback()
         slow.cancel()
@@ -148,7 +148,7 @@ def test_it_ends_by_itself_when_nobody_renews_it(active: Side) -> None:
 
 def test_it_ends_with_the_reign_and_the_next_one_begins_without(active: Side) -> None:
     be_slow(active, for_s=1e9)
-    guard.revoke(active.connection)
+    write_fence.revoke(active.connection)
     with client(active) as connection:
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO t (v) VALUES ('x')")
@@ -163,8 +163,8 @@ def test_whoever_is_slowed_while_the_role_goes_is_refused(active: Side) -> None:
     be_slow(active, 2000)
     with client(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
-        wait_until(lambda: one(active.connection, SLEEPERS, OWNER))
-        guard.revoke(active.connection)
+        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
+        write_fence.revoke(active.connection)
         assert isinstance(writing.exception(), errors.ReadOnlySqlTransaction)
     assert rows(active, "SELECT v FROM t") == [("before",)]
 
@@ -173,7 +173,7 @@ def test_a_transaction_that_was_begun_within_the_lease_does_not_end_after_it_eit
     be_slow(active, 1)
     with client(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert guard.renew(active.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew(active.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
 
@@ -189,7 +189,7 @@ def test_a_lease_of_before_the_brake_was_known_goes_on(active: Side) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
     replicator = replicator_of(active)
     replicator.watch.look()
-    assert one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+    assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
     replicator.close()
 
 
@@ -218,7 +218,7 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
              lambda: NODE_IDS[0]).keep()  # fmt: skip
         wait_until(caught_up)
         assert max(brakes) > 0 == brakes[-1]
-        assert one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+        assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
         active.be_synchronous()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 100)

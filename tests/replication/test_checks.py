@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.preflight.data import DatabaseFacts
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication import catalogue, channel, checks, guard, schema
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect, one
+from flask_hsmx_cluster.replication import checks, schema, subscriptions, table_checks, write_fence
+from flask_hsmx_cluster.replication.catalog import SchemaMismatch, published
+from flask_hsmx_cluster.replication.config import ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.preflight import DatabaseFacts
 from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.requirements import survey
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Setup
-from flask_hsmx_cluster.replication.survey import survey
-from flask_hsmx_cluster.replication.tables import SchemaMismatch, published
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -41,7 +41,7 @@ def require_same(gateways: TwoGateways) -> None:
     checks.require_same(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
 
 
-def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.Result:
+def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
     return checks.look(gateway.connection, checks.Gateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32), None)
 
 
@@ -102,8 +102,8 @@ def test_what_stops_a_worker_is_found_in_postgresqls_own_words(gateways: TwoGate
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
     gateways.a.execute("INSERT INTO voucher (id, colour) VALUES (1, 'red')")
     wait_for(lambda: 'missing replicated column: "colour"' in checks.last_failure(gateways.b.connection))
-    (stream, *_) = channel.streams(gateways.b.connection)
-    wait_for(lambda: channel.streams(gateways.b.connection)[0].error_count > stream.error_count)
+    (stream, *_) = subscriptions.streams(gateways.b.connection)
+    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].error_count > stream.error_count)
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
     gateways.settle(gateways.a, gateways.b)
     assert gateways.b.execute("SELECT id, colour FROM voucher") == [(1, "red")], "nothing is lost"
@@ -144,7 +144,7 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
     for gateway in (gateways.a, gateways.b):
-        channel.publish(gateway.connection, MORE)
+        subscriptions.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
     done = checks.take_up(gateways.b.connection, gateways.a.connection, MORE)
     assert done == ["bill: being copied, and followed afterwards"]
@@ -163,7 +163,7 @@ def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the
     a.execute("INSERT INTO bill VALUES (1, 10)")
     gateways.scope = MORE
     for gateway in (a, b):
-        channel.publish(gateway.connection, MORE)
+        subscriptions.publish(gateway.connection, MORE)
     a.execute("INSERT INTO bill VALUES (2, 20)")
     gateways.settle(a, b)
     fork = gateways.promote(b, a)
@@ -182,35 +182,35 @@ def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGatew
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
-    channel.publish(gateways.a.connection, MORE)
+    subscriptions.publish(gateways.a.connection, MORE)
     assert checks.take_up(gateways.b.connection, gateways.a.connection, SCOPE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(9,)]
 
 
 def test_a_declared_table_that_a_migration_makes_later(gateways: TwoGateways) -> None:
     here = gateways.b
-    there = catalogue.present(here.connection, MORE)
+    there = table_checks.present(here.connection, MORE)
     assert there == SCOPE
     result = looked(here, there, MORE)
     assert "table_missing" in keys(result.findings)
-    guard.arm(here.connection, there)
+    write_fence.arm(here.connection, there)
     assert not looked(here, there, MORE).renew
     here.execute(BILL)
-    assert looked(here, there, MORE).renew and catalogue.present(here.connection, MORE) == MORE
+    assert looked(here, there, MORE).renew and table_checks.present(here.connection, MORE) == MORE
 
 
 def test_a_declared_column_that_a_migration_makes_later(gateways: TwoGateways) -> None:
     declared = Scope(tuple(
         replace(table, columns=("id", "name", "born")) if table.table == "guest" else table for table in SCOPE.tables
     ))
-    there = catalogue.present(gateways.b.connection, declared)
+    there = table_checks.present(gateways.b.connection, declared)
     assert there == SCOPE
     assert "column_missing" in keys(looked(gateways.b, there, declared).findings)
 
 
 def test_a_key_column_that_is_missing_is_not_passed_over(gateways: TwoGateways) -> None:
     wrong = Scope((TableScope("public", "guest", "shared", columns=("id", "name", "born"), key=("born",)),))
-    assert catalogue.present(gateways.b.connection, wrong) == wrong
+    assert table_checks.present(gateways.b.connection, wrong) == wrong
 
 
 # -- looked at again and again ---------------------------------------------------------------------------------------
@@ -223,7 +223,7 @@ def parts(pair: Pair) -> Iterator[Gateway]:
     gateway.execute("CREATE TABLE part (id int, day date, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
     gateway.execute("CREATE TABLE part_1 PARTITION OF part FOR VALUES FROM ('2026-01-01') TO ('2027-01-01')")
     schema.install(gateway.connection, gateway.id, "")
-    guard.arm(gateway.connection, PARTS)
+    write_fence.arm(gateway.connection, PARTS)
     yield gateway
     gateway.connection.close()
 
@@ -238,13 +238,13 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
     result = looked(parts, PARTS)
     assert result.renew and result.done == ["the guard is put on public.part_2"]
-    guard.arm(parts.connection, PARTS)
+    write_fence.arm(parts.connection, PARTS)
     assert not looked(parts, PARTS).renew
 
 
 def test_a_guard_that_was_disabled_is_armed_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
-    parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {guard.TRIGGER}")
+    parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
     assert checks.unguarded(parts.connection, PARTS) == ["public.part_1"]
 
 
@@ -276,7 +276,7 @@ def test_the_log_kept_for_an_absent_gateway_is_measured(gateways: TwoGateways) -
     here.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     looking = checks.Gateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
-    wait_for(lambda: one(here.connection, "SHOW max_slot_wal_keep_size") == "64MB")
+    wait_for(lambda: fetch_one(here.connection, "SHOW max_slot_wal_keep_size") == "64MB")
     assert not {"wal_kept"} & keys(checks.look(here.connection, looking, None).findings)
     for _ in range(3):
         here.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
@@ -285,11 +285,11 @@ def test_the_log_kept_for_an_absent_gateway_is_measured(gateways: TwoGateways) -
 
 
 def test_a_disk_that_is_nearly_full(parts: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue, "disk", lambda connection: (100 * MB, 100_000 * MB))
+    monkeypatch.setattr(table_checks, "disk", lambda connection: (100 * MB, 100_000 * MB))
     assert "database_disk" in keys(looked(parts, PARTS).findings)
-    monkeypatch.setattr(catalogue, "disk", lambda connection: (50_000 * MB, 100_000 * MB))
+    monkeypatch.setattr(table_checks, "disk", lambda connection: (50_000 * MB, 100_000 * MB))
     assert "database_disk" not in keys(looked(parts, PARTS).findings)
-    monkeypatch.setattr(catalogue, "disk", lambda connection: None)
+    monkeypatch.setattr(table_checks, "disk", lambda connection: None)
     assert "database_disk" not in keys(looked(parts, PARTS).findings)
 
 
@@ -322,7 +322,7 @@ def test_our_schema_is_brought_up_to_date_step_by_step(pair: Pair, monkeypatch: 
             schema.install(connection, "a" * 32, "b" * 32)
         assert schema.version(connection) == before + 2
         assert connection.execute("SELECT one, two, peer_id FROM hsmx_cluster.node").fetchone() == (None, 2, "b" * 32)
-        assert one(connection, "SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = 'kept'") == 7
+        assert fetch_one(connection, "SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = 'kept'") == 7
 
 
 def test_a_step_that_fails_leaves_the_former_version(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -354,7 +354,7 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         make_roles(connection, [])
         connection.execute("CREATE TABLE public.voucher (id int PRIMARY KEY)")
         replicator = Replicator()
-        setup = Setup(pair.a.dsn, "a" * 32, None, declared, "gw-a")
+        setup = ReplicatorConfig(pair.a.dsn, "a" * 32, None, declared, "gw-a")
 
         def checked() -> dict[str, Any]:
             number = replicator.check(passive=False)["number"]
@@ -371,6 +371,6 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         replicator.configure(setup, keep_lease=True)
         state = checked()
         assert not state["renew"] and "table_missing" not in {finding["key"] for finding in state["findings"]}
-        assert {one.table for one in published(connection, channel.TAKES["hsmx_cluster_bulk"])} == {"bill"}
+        assert {one.table for one in published(connection, subscriptions.TAKES["hsmx_cluster_bulk"])} == {"bill"}
         assert checks.unguarded(connection, declared) == []
         replicator.close()

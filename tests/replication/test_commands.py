@@ -19,7 +19,7 @@ from sqlalchemy import Column, Integer, MetaData, Table
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication import commands
-from flask_hsmx_cluster.replication.credentials import Credentials
+from flask_hsmx_cluster.replication.config import Credentials
 
 from .conftest import DATABASE, Pair
 from .stock import eventually

@@ -9,8 +9,8 @@ from functools import partial
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import promotion, synchrony
-from flask_hsmx_cluster.replication.database import connect
+from flask_hsmx_cluster.replication import commit_mode, promotion
+from flask_hsmx_cluster.replication.connections import connect
 from flask_hsmx_cluster.replication.names import FOLLOWING, SUBSCRIPTION
 
 from .conftest import Pair
@@ -235,13 +235,13 @@ def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
     for thread in waiting:
         thread.join()
     assert [outcome for outcome in outcomes if not isinstance(outcome, psycopg.OperationalError)] == []
-    assert synchrony.name(a.connection) == ""
+    assert commit_mode.name(a.connection) == ""
 
 
 def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following: tuple[Side, Side]) -> None:
     a, _ = following
     for term in range(2, 12):
-        synchrony.set_name(a.connection, SUBSCRIPTION)
+        commit_mode.set_name(a.connection, SUBSCRIPTION)
         promotion.demote(a.connection, 0)
         a.connection.execute("SELECT pg_reload_conf()")
         with a.server.connect() as fresh:
@@ -253,13 +253,13 @@ def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following
 def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[Side, Side]) -> None:
     a, b = following
     a.be_synchronous()
-    assert synchrony.name(b.connection) == ""
+    assert commit_mode.name(b.connection) == ""
     draw(a)
     turn_round(a, b, 2)
-    assert synchrony.name(a.connection) == ""
+    assert commit_mode.name(a.connection) == ""
     b.be_synchronous()
     draw(b)
-    assert synchrony.name(a.connection) == ""
+    assert commit_mode.name(a.connection) == ""
 
 
 # Together ------------------------------------------------------------------------------------------------------------

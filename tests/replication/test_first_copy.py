@@ -10,11 +10,11 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import channel, copying, forming
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect, one
-from flask_hsmx_cluster.replication.following import Progress
-from flask_hsmx_cluster.replication.quarantine import Slot, Source, keep
-from flask_hsmx_cluster.replication.tables import SchemaMismatch
+from flask_hsmx_cluster.replication import follow, initial_copy, subscriptions
+from flask_hsmx_cluster.replication.catalog import SchemaMismatch
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.follow import Progress
+from flask_hsmx_cluster.replication.quarantine.store import Slot, Source, keep
 
 from .conftest import DATABASE, Pair
 from .gateways import TwoGateways
@@ -26,10 +26,10 @@ NOT_READY = "SELECT count(*) FROM pg_index WHERE NOT (indisready AND indisvalid)
 @pytest.fixture
 def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
     """Gateway ``a`` has rows, ``b`` has others, and nothing is followed yet; every table counts as large."""
-    monkeypatch.setattr(copying, "RANGE_PAGES", 2)
-    monkeypatch.setattr(copying, "INDEXED_ANEW", 0)
+    monkeypatch.setattr(initial_copy, "RANGE_PAGES", 2)
+    monkeypatch.setattr(initial_copy, "INDEXED_ANEW", 0)
     two = TwoGateways(pair)
-    channel.forget_subscriptions(two.b.connection)
+    subscriptions.forget_subscriptions(two.b.connection)
     for gateway in (two.a, two.b):
         gateway.execute(f"""
             INSERT INTO voucher SELECT n, '{gateway.name}' || n, n FROM generate_series(1, 3000) n;
@@ -47,7 +47,7 @@ def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
 def copy(two: TwoGateways) -> Progress:
     progress = Progress()
     with connect(two.a.server.dsn) as peer:
-        forming.first_copy(two.between(two.b, peer, two.a), two.scope, SYSTEM, progress)
+        follow.first_copy(two.between(two.b, peer, two.a), two.scope, SYSTEM, progress)
     return progress
 
 
@@ -57,26 +57,29 @@ def alike(two: TwoGateways) -> None:
     two.a.execute("UPDATE voucher SET minutes = 7 WHERE id < 10; INSERT INTO log VALUES (9999, 'later')")
     two.settle(two.a, two.b)
     assert two.verify(two.a, two.b).equal
-    assert one(two.b.connection, NOT_READY) == 0
+    assert fetch_one(two.b.connection, NOT_READY) == 0
     with pytest.raises(psycopg.errors.UniqueViolation):
         two.b.execute("INSERT INTO voucher VALUES (6000, 'a1')")
 
 
 def test_it_becomes_a_copy_and_keeps_what_is_its_own(two: TwoGateways) -> None:
-    before = one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
+    before = fetch_one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
     progress = copy(two)
     alike(two)
-    assert one(two.b.connection, "SELECT text FROM public.licence") == "b"
+    assert fetch_one(two.b.connection, "SELECT text FROM public.licence") == "b"
     assert two.b.execute("SELECT scope, value FROM setting ORDER BY scope") == [("own", "b"), ("shared", "a")]
     assert two.b.execute("SELECT host(own_ip), host(peer_ip) FROM link") == [("10.0.0.2", "10.0.0.1")]
     assert two.b.execute("SELECT name, local_note FROM guest") == [("of a", "none")]
-    assert one(two.b.connection, 'SELECT count(*) FROM hsmx_cluster_aside."public.voucher" WHERE code LIKE \'b%\'') == (
-        before) == 3000
+    assert (
+        fetch_one(two.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'")
+        == (before)
+        == 3000
+    )
     assert two.b.execute("SELECT copying, joined_system FROM hsmx_cluster.node") == [(False, SYSTEM)]
     assert progress.done == progress.total > 5000 and progress.tables_done == progress.tables > 7
     assert progress.done_bytes > 0.9 * progress.total_bytes
     # Nothing of the copy counts as written here.
-    slot = Slot(channel.slot_of("hsmx_cluster", two.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
+    slot = Slot(subscriptions.slot_of("hsmx_cluster", two.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
     assert keep(two.b.connection, Source(two.b.id, 1), [slot]).rows == 0
 
 
@@ -112,9 +115,10 @@ def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
 
 
 @pytest.mark.parametrize(("owner", "name"), [
-    (forming, "_set_aside"), (copying.Copy, "plan"), (forming, "_clear"), (copying.Copy, "leave_indexes"),
-    (copying.Copy, "run"), (copying.Copy, "_count"), (forming, "complete_indexes"), (channel, "make_slots"),
-    (channel, "advance_origin"),
+    (follow, "_set_aside"), (initial_copy.Copy, "plan"), (follow, "_clear"), (initial_copy.Copy, "leave_indexes"),
+    (initial_copy.Copy, "run"), (initial_copy.Copy, "_count"), (follow, "complete_indexes"),
+    (subscriptions, "make_slots"),
+    (subscriptions, "advance_origin"),
 ])  # fmt: skip
 def test_what_was_interrupted_is_begun_again(
     two: TwoGateways, owner: Any, name: str, monkeypatch: pytest.MonkeyPatch
@@ -137,20 +141,21 @@ def test_what_was_interrupted_is_begun_again(
         two.promote(two.b, two.a)
     copy(two)
     alike(two)
-    assert one(two.b.connection, 'SELECT count(*) FROM hsmx_cluster_aside."public.voucher" WHERE code LIKE \'b%\'') == (
-        3000), "its own data, not the half of the other one's"
+    assert fetch_one(
+        two.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
+    ) == (3000), "its own data, not the half of the other one's"
 
 
 def test_leaving_after_an_interruption_leaves_whole_indexes(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(copying.Copy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
+        patch.setattr(initial_copy.Copy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         with pytest.raises(OSError, match="interrupted"):
             copy(two)
-    assert one(two.b.connection, NOT_READY) > 0
-    forming.repair(two.b.connection, lambda: connect(two.b.server.dsn))
-    assert one(two.b.connection, NOT_READY) == 0
+    assert fetch_one(two.b.connection, NOT_READY) > 0
+    follow.repair(two.b.connection, lambda: connect(two.b.server.dsn))
+    assert fetch_one(two.b.connection, NOT_READY) == 0
 
 
 def test_a_server_that_cannot_reach_the_other_one_says_so_before_anything_is_touched(
@@ -166,5 +171,5 @@ def test_a_missing_column_is_said_before_anything_is_touched(two: TwoGateways) -
     two.b.execute("ALTER TABLE voucher DROP minutes")
     with pytest.raises(SchemaMismatch, match="has no column minutes"):
         copy(two)
-    assert one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
-    assert not one(two.b.connection, "SELECT copying FROM hsmx_cluster.node")
+    assert fetch_one(two.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
+    assert not fetch_one(two.b.connection, "SELECT copying FROM hsmx_cluster.node")

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication import aside, channel, forming
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect, one
-from flask_hsmx_cluster.replication.following import Progress
+from flask_hsmx_cluster.replication import follow, subscriptions
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.follow import Progress
+from flask_hsmx_cluster.replication.quarantine import archived_copies
 
 from .conftest import Pair
 from .gateways import TwoGateways
@@ -25,21 +26,21 @@ def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(
 
     def join() -> None:
         with connect(two.a.server.dsn) as peer:
-            forming.first_copy(two.between(two.b, peer, two.a), two.scope, "7", Progress())
+            follow.first_copy(two.between(two.b, peer, two.a), two.scope, "7", Progress())
 
     two.b.execute("INSERT INTO voucher VALUES (50)")
     join()
-    assert kept(two, aside.ASIDE) == [50]
+    assert kept(two, archived_copies.ASIDE) == [50]
     two.b.execute("DELETE FROM voucher; INSERT INTO voucher VALUES (60)")
 
     def interrupted(*_arguments: object, **_more: object) -> None:
         raise DatabaseFailure("the power fails")
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(channel, "subscribe", interrupted)
+        patch.setattr(subscriptions, "subscribe", interrupted)
         join()
     join()
-    assert kept(two, aside.ASIDE) == [60]
+    assert kept(two, archived_copies.ASIDE) == [60]
     ((former,),) = two.b.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster_aside_'")
     assert kept(two, former) == [50]
     assert two.b.execute("SELECT id FROM voucher") == [(1,)]
@@ -50,9 +51,9 @@ def test_two_are_begun_within_a_second(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         for _ in range(3):
             with connection.transaction():
-                aside.begin_anew(connection)
-                aside.keep(connection, [("pg_catalog", "pg_am")])
-        assert [one.current for one in aside.sets(connection)] == [True, False, False]
+                archived_copies.begin_anew(connection)
+                archived_copies.keep(connection, [("pg_catalog", "pg_am")])
+        assert [one.current for one in archived_copies.sets(connection)] == [True, False, False]
 
 
 def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
@@ -62,11 +63,11 @@ def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
         connection.execute(f"CREATE SCHEMA {schema}".encode())
         for name in names:
             connection.execute(f"CREATE TABLE {schema}.{name} AS SELECT '{name}' AS name".encode())
-            aside.keep(connection, [(schema, name)])
-            aside.keep(connection, [(schema, name)], aside.now(connection))
+            archived_copies.keep(connection, [(schema, name)])
+            archived_copies.keep(connection, [(schema, name)], archived_copies.now(connection))
         kept = connection.execute(
             "SELECT format('%%I.%%I', n.nspname, relname), obj_description(c.oid) FROM pg_class c "
-            "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s", (aside.ASIDE,)).fetchall()
+            "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s", (archived_copies.ASIDE,)).fetchall()
         assert len(kept) == 4
         for copy, whole in kept:
-            assert whole == f"{schema}.{one(connection, f'SELECT name FROM {copy}')}"
+            assert whole == f"{schema}.{fetch_one(connection, f'SELECT name FROM {copy}')}"

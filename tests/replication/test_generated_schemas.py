@@ -12,7 +12,8 @@ from contextlib import closing, suppress
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict
-from flask_hsmx_cluster.replication import channel, reapply
+from flask_hsmx_cluster.replication import subscriptions
+from flask_hsmx_cluster.replication.quarantine import reapply
 from flask_hsmx_cluster.replication.table_checks import check_tables
 
 from .conftest import Pair
@@ -54,7 +55,7 @@ def part_and_join(both: Hosted, schema: Schema, old: Gateway, new: Gateway, way:
         write(old, schema)
     write(new, schema)
     if way == "compare":
-        channel.drop_all_slots(old.connection)
+        subscriptions.drop_all_slots(old.connection)
     with_local = [table for table in schema.tables if table.scope.local]
     for table in with_local if way != "resume" else ():
         old.execute(f"UPDATE {table.name} SET mine = tag")
@@ -95,8 +96,8 @@ def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
     with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as both:
         a, b = both.a, both.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
-        assert channel.adjustments(a.connection, both.scope) == []
-        channel.forget_subscriptions(b.connection)
+        assert subscriptions.adjustments(a.connection, both.scope) == []
+        subscriptions.forget_subscriptions(b.connection)
         both.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         both.first_copy(b, a)
         write(a, schema)

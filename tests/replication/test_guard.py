@@ -11,7 +11,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from flask_hsmx_cluster.replication import guard
+from flask_hsmx_cluster.replication import write_fence
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
@@ -89,9 +89,9 @@ def test_without_a_lease_nobody_writes_shared_data_and_everybody_writes_own(
     if lease != "never had one":
         side.promote(1)
     if lease == "lapsed":
-        guard.grant(side.connection, 1, boot_time_s() - 0.02)
+        write_fence.grant(side.connection, 1, boot_time_s() - 0.02)
     elif lease == "revoked":
-        guard.revoke(side.connection)
+        write_fence.revoke(side.connection)
     elif lease == "of a server that was restarted":
         side.server.stop()
         side.server.start()
@@ -124,7 +124,7 @@ def test_partitions_are_truncated_with_their_whole_table_only(sides: tuple[Side,
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
             ALTER TABLE part ATTACH PARTITION early FOR VALUES FROM (100) TO (200);
             ALTER TABLE part ADD FOREIGN KEY (id) REFERENCES bulk""")
-        guard.arm(side.connection, SCOPE)
+        write_fence.arm(side.connection, SCOPE)
         for partition in ("part_low", "ONLY part_low", "early", "early_low", "t, early_low"):
             for before in ("", "TRUNCATE part; INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);"):
                 with pytest.raises(errors.FeatureNotSupported, match="would not reach") as refused:
@@ -146,7 +146,7 @@ def test_a_partition_that_was_detached_is_truncated_alone(sides: tuple[Side, Sid
             CREATE TABLE early (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
             ALTER TABLE part ATTACH PARTITION early FOR VALUES FROM (100) TO (200)""")
-        guard.arm(side.connection, SCOPE)
+        write_fence.arm(side.connection, SCOPE)
         connection.execute("INSERT INTO part VALUES (1), (100)")
         for whole, partition, truncated in (
             ("part", "part_low", "part_low"), ("part", "early", "early_low"), ("early", "early_low", "early_low")
@@ -171,9 +171,9 @@ def test_what_was_begun_within_the_lease_is_not_committed_after_it(
     with client(side, autocommit=False) as late:
         late.execute(statement.encode())
         if end == "lapsed":
-            assert guard.renew(side.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
         else:
-            guard.revoke(side.connection)
+            write_fence.revoke(side.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
     assert contents(side) == before
@@ -184,7 +184,7 @@ def test_a_transaction_of_own_data_is_committed_after_the_lease(sides: tuple[Sid
     side.promote(1)
     with client(side, autocommit=False) as late:
         late.execute("INSERT INTO local (v) VALUES ('late')")
-        guard.revoke(side.connection)
+        write_fence.revoke(side.connection)
         late.commit()
     assert rows(side, "SELECT v FROM local") == [("late",)]
 
@@ -202,7 +202,7 @@ def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(sides: tuple[Sid
     with client(side, autocommit=False) as late:
         late.execute(trick.encode())
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert guard.renew(side.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
     assert rows(side, "SELECT v FROM t") == []
@@ -233,9 +233,9 @@ def test_checks_that_a_client_wants_at_once_are_made_at_the_commit_too(sides: tu
             for statement in statements:
                 late.execute(statement.encode())
             if end == "lapsed":
-                assert guard.renew(side.connection, 1, boot_time_s() - 0.02)
+                assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
             elif end == "revoked":
-                guard.revoke(side.connection)
+                write_fence.revoke(side.connection)
             if end == "goes on":
                 late.commit()
             else:
@@ -255,7 +255,7 @@ def test_a_check_that_is_in_doubt_at_the_commit_is_made_once(sides: tuple[Side, 
     with client(side) as connection:
         connection.execute(statement.encode())
     assert rows(side, "SELECT v FROM t ORDER BY 1") == [("x",), ("y",)]
-    guard.revoke(side.connection)
+    write_fence.revoke(side.connection)
     with client(side) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(statement.encode())
 
@@ -271,9 +271,9 @@ def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_no
         for _ in range(20):
             early.execute("INSERT INTO t (v) VALUES ('early')")
         if end == "lapsed":
-            assert guard.renew(side.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
         else:
-            guard.revoke(side.connection)
+            write_fence.revoke(side.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
     assert rows(side, "SELECT DISTINCT v FROM t") == [("early",)]
@@ -303,7 +303,7 @@ def test_a_transaction_may_be_made_read_only_after_it_wrote(sides: tuple[Side, S
 def test_commits_without_a_pause_end_with_the_lease(sides: tuple[Side, Side]) -> None:
     side, _ = sides
     until_s = boot_time_s() + 1
-    guard.grant(side.connection, 1, until_s)
+    write_fence.grant(side.connection, 1, until_s)
     began_s = []
     with client(side) as connection, suppress(errors.ReadOnlySqlTransaction):
         while not began_s or began_s[-1] < until_s + 60:
@@ -319,7 +319,7 @@ def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(sides: tuple[Side, 
     side.promote(1)
     with client(side, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert guard.renew(side.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew(side.connection, 1, boot_time_s() - 0.02)
         # As if a commit within this lease had been at a time that the clock, stepped since, tells otherwise.
         side.connection.execute(
             "SELECT setval('hsmx_cluster.lease_seen', (date_part('epoch', clock_timestamp()) * 1000000)::int8 + 5000 "
@@ -337,12 +337,12 @@ def test_a_lease_ends_and_goes_on_whatever_a_transaction_saw_at_its_begin(
     with client(side, autocommit=False) as early:
         early.isolation_level = level
         early.execute("SELECT * FROM t")
-        assert guard.renew(side.connection, 1, boot_time_s() + 1000)
+        assert write_fence.renew(side.connection, 1, boot_time_s() + 1000)
         time.sleep(0.3)
         early.execute("INSERT INTO t (v) VALUES ('within')")
         early.commit()
         early.execute("SELECT * FROM t")
-        guard.revoke(side.connection)
+        write_fence.revoke(side.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             early.execute("INSERT INTO t (v) VALUES ('late')")
     assert rows(side, "SELECT v FROM t") == [("within",)]
@@ -351,12 +351,12 @@ def test_a_lease_ends_and_goes_on_whatever_a_transaction_saw_at_its_begin(
 def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(sides: tuple[Side, Side]) -> None:
     side, _ = sides
     side.promote(1)
-    assert guard.renew(side.connection, 1, boot_time_s() + 1000)
+    assert write_fence.renew(side.connection, 1, boot_time_s() + 1000)
     side.close()
     side.server.stop()
     side.server.start()
     side.connect()
-    assert not guard.renew(side.connection, 1, boot_time_s() + 1000)
+    assert not write_fence.renew(side.connection, 1, boot_time_s() + 1000)
     side.promote(1)
     assert rows(side, "SELECT hsmx_cluster.writable()") == [(True,)]
 
@@ -395,7 +395,7 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
         late.execute("SAVEPOINT before; INSERT INTO t (v) VALUES ('gone'); ROLLBACK TO before")
         assert late.execute(left).fetchone() == (0,)
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        guard.revoke(a.connection)
+        write_fence.revoke(a.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
     assert rows(a, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
@@ -458,7 +458,7 @@ def test_a_guard_that_is_as_it_should_be_is_not_made_again(sides: tuple[Side, Si
     a.connection.execute("SET lock_timeout = '50ms'")
     with a.server.connect(autocommit=False) as reader:
         reader.execute("LOCK t, part, part_low, some_rows, some_columns IN ACCESS SHARE MODE")
-        guard.arm(a.connection, SCOPE)
+        write_fence.arm(a.connection, SCOPE)
 
 
 def test_a_guard_that_is_not_as_it_should_be_is_made_again(sides: tuple[Side, Side]) -> None:
@@ -479,7 +479,7 @@ def test_a_guard_that_is_not_as_it_should_be_is_made_again(sides: tuple[Side, Si
         CREATE OR REPLACE TRIGGER hsmx_cluster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mirror
             FOR EACH STATEMENT WHEN (false) EXECUTE FUNCTION hsmx_cluster.guard()""")
     assert rows(a, TRIGGERS) != armed
-    guard.arm(a.connection, SCOPE)
+    write_fence.arm(a.connection, SCOPE)
     assert rows(a, TRIGGERS) == armed
-    guard.disarm(a.connection)
+    write_fence.disarm(a.connection)
     assert rows(a, TRIGGERS) == []

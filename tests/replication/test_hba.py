@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.access import (
     drop_access,
     set_access,
 )
-from flask_hsmx_cluster.replication.database import DatabaseFailure
+from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check
 

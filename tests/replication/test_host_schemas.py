@@ -14,15 +14,15 @@ from flask import Flask
 from psycopg import errors
 
 from flask_hsmx_cluster import HSMXCluster, Shared
-from flask_hsmx_cluster.replication import catalogue, channel, checks, schema, synchrony
+from flask_hsmx_cluster.replication import checks, commit_mode, schema, subscriptions, table_checks
+from flask_hsmx_cluster.replication.connections import is_conflict, remedy_for
 from flask_hsmx_cluster.replication.declare import read
-from flask_hsmx_cluster.replication.failure import is_conflict, remedy_for
-from flask_hsmx_cluster.replication.layout import Layout
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.sequences import Sequences
 from flask_hsmx_cluster.replication.table_checks import check_scope, check_tables
+from flask_hsmx_cluster.replication.table_schema import Layout
 
 from .conftest import Pair
 from .gateways import wait_for
@@ -91,7 +91,7 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
     with pytest.raises(errors.ReadOnlySqlTransaction):
         both.app(both.b, "DELETE FROM p2")
     assert not checks.unguarded(both.b.connection, both.scope)
-    assert not channel.adjustments(both.b.connection, both.scope)
+    assert not subscriptions.adjustments(both.b.connection, both.scope)
 
 
 def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
@@ -103,7 +103,7 @@ def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> N
         both.app(both.b, f"ALTER TABLE t {step}")
         both.app(both.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
         both.arrives("SELECT v FROM t", [(number,)])
-        assert not channel.adjustments(both.a.connection, both.scope)
+        assert not subscriptions.adjustments(both.a.connection, both.scope)
     schema.remove(both.a.connection)
     assert both.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 
@@ -138,7 +138,7 @@ def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: 
     both = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
     both.app(both.b, f"ALTER TABLE t ADD v {column}")
     both.app(both.a, "DELETE FROM t WHERE id = 1")
-    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)  # it is not confirmed
+    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)  # it is not confirmed
     assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
     both.app(both.a, f"ALTER TABLE t ADD v {column}")
     assert checks.fetch_anew(both.b.connection, both.a.connection)
@@ -149,7 +149,7 @@ def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: 
 def test_no_delete_is_skipped_after_a_column_of_a_table_without_a_key_was_dropped(host: Host) -> None:
     both = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
     both.app(both.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
-    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)
+    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)
     both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
     both.app(both.a, "DELETE FROM t WHERE id = 2")
     both.arrives("SELECT id FROM t", [(3,)])
@@ -236,7 +236,7 @@ def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
     both = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
     both.app(both.a, 'INSERT INTO "My App".t DEFAULT VALUES')
     both.arrives('SELECT id FROM "My App".t', [(1,)])
-    assert list(catalogue.declared_layouts(both.a.connection, shared("t"))) == ["public.t"]
+    assert list(table_checks.declared_layouts(both.a.connection, shared("t"))) == ["public.t"]
 
 
 def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) -> None:
@@ -264,15 +264,15 @@ def test_checks_that_old_rows_would_not_pass_in_a_hardened_database(host: Host) 
 ])  # fmt: skip
 def test_a_commit_waits_for_the_other_gateway_whatever_is_set(host: Host, setting: str) -> None:
     both = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
-    channel.forget_subscriptions(both.b.connection)
-    synchrony.set_name(both.a.connection, SUBSCRIPTION)
+    subscriptions.forget_subscriptions(both.b.connection)
+    commit_mode.set_name(both.a.connection, SUBSCRIPTION)
     wait_for(lambda: both.app(both.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
     both.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
     both.app(both.a, "INSERT INTO own VALUES (1)")
     writer = threading.Thread(target=both.app, args=(both.a, "INSERT INTO t DEFAULT VALUES"))
     writer.start()
     wait_for(lambda: both.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
-    synchrony.set_name(both.a.connection, "")
+    commit_mode.set_name(both.a.connection, "")
     writer.join()
 
 
@@ -289,11 +289,11 @@ def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
     """It is while it reads a large transaction of a local table."""
     both = host()
     both.settle(both.a, both.b)
-    (before,) = channel.streams(both.b.connection)
+    (before,) = subscriptions.streams(both.b.connection)
     both.a.server.freeze()
     both.b.execute("SELECT pg_sleep(4.5)")
     both.a.server.thaw()
-    assert channel.streams(both.b.connection)[0].worker_pid == before.worker_pid
+    assert subscriptions.streams(both.b.connection)[0].worker_pid == before.worker_pid
 
 
 # -- what stops a worker ---------------------------------------------------------------------------------------------
@@ -306,7 +306,7 @@ def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, ho
     both = host(T + more)
     both.app(both.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
     both.app(both.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
-    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 0)
+    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)
     both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION})
     both.app(both.a, "INSERT INTO t (v) VALUES ('newer')")
     both.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
@@ -322,7 +322,7 @@ def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, re
                 "CREATE TABLE rest PARTITION OF t DEFAULT")
     both.b.execute(cause)
     both.app(both.a, "INSERT INTO t VALUES (1, 'a')")
-    wait_for(lambda: channel.streams(both.b.connection)[0].apply_errors > 1)
+    wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 1)
     failure = checks.last_failure(both.b.connection)
     assert "public.t" in failure and advice in remedy_for(failure)
     assert is_conflict(failure) == (advice == "in the way")
@@ -424,5 +424,5 @@ def test_enums_and_long_constraints_are_compared(host: Host) -> None:
     both.app(both.a, "ALTER TYPE mood ADD VALUE 'sold'")
     (finding,) = checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")
     assert finding.blocking and "'sold'" in finding.text
-    (layout,) = catalogue.declared_layouts(both.a.connection, both.scope).values()
+    (layout,) = table_checks.declared_layouts(both.a.connection, both.scope).values()
     assert Layout.from_dict(layout.to_dict()) == layout

@@ -8,12 +8,12 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.credentials import Credentials
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect, one
+from flask_hsmx_cluster.replication.config import Credentials
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare import new_certificate, prepare
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.requirements import check
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .stock import Ready
@@ -24,7 +24,7 @@ def test_servers_of_the_tests_are_from_one_image(pair: Pair) -> None:
     identifiers = set()
     for server in (pair.a, pair.b):
         with server.connect() as connection:
-            identifiers.add(one(connection, "SELECT system_identifier FROM pg_control_system()"))
+            identifiers.add(fetch_one(connection, "SELECT system_identifier FROM pg_control_system()"))
     assert len(identifiers) == 1
 
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.data import sweep as sweeping
-from flask_hsmx_cluster.agent.data.sweep import Hands, Sweep
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import aside, keeper, reapply
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect
-from flask_hsmx_cluster.replication.keeper import Keeper
-from flask_hsmx_cluster.replication.setup import Setup
+from flask_hsmx_cluster.replication.config import ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.quarantine import archived_copies, bulk, reapply
+from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
+from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob
+from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
 
 from ..waiting import within
 from .conftest import Pair
@@ -40,13 +40,13 @@ class Work:
         self.own, self.active = self._keeper(two.a, two.b), self._keeper(two.b, two.a)
         self.ended: list[dict[str, Any]] = []
         verbs = {"quarantine_count": self.own.count, "quarantine_ids": self.own.ids, "mark": self.own.mark}
-        self.sweep = Sweep(Hands(
+        self.sweep = BulkJob(BulkActions(
             lambda verb, **arguments: verbs[verb](**arguments),  # type: ignore[operator]
             lambda ids: self.active.make_some(ids, there=True), self.ended.append))
 
-    def _keeper(self, gateway: Gateway, other: Gateway) -> Keeper:
-        setup = Setup(gateway.server.dsn, gateway.id, None, self.two.scope)
-        return Keeper(lambda: gateway.connection, lambda: setup, lambda: connect(other.server.dsn))
+    def _keeper(self, gateway: Gateway, other: Gateway) -> QuarantineView:
+        setup = ReplicatorConfig(gateway.server.dsn, gateway.id, None, self.two.scope)
+        return QuarantineView(lambda: gateway.connection, lambda: setup, lambda: connect(other.server.dsn))
 
     def do(self, action: str, **only: Any) -> dict[str, Any]:
         """Do it, and return what came of it."""
@@ -109,8 +109,8 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
                   "schema_name, table_name, operation, key) SELECT gen_random_uuid(), %s, 1, n, '0/1', now(), "
                   "'public', 'log', 'delete', jsonb_build_object('id', n::text) FROM generate_series(1, 9999) n",
                   two.a.id)
-    monkeypatch.setattr(sweeping, "PROMPT_S", 0.0)
-    monkeypatch.setattr(sweeping, "MARK_ROWS", 900)
+    monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
+    monkeypatch.setattr(bulk, "MARK_ROWS", 900)
     mark, sizes = work.own.mark, []
 
     def counted(ids: list[int], before: Any, after: Any) -> dict[str, Any]:
@@ -122,12 +122,12 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
         return mark(ids, before, after)
 
     hands = work.sweep._hands
-    work.sweep._hands = Hands(
+    work.sweep._hands = BulkActions(
         lambda verb, **more: counted(**more) if verb == "mark" else hands.ask(verb, **more), hands.make, hands.ended)
     found = work.do("discard")
-    assert found["stopped"] and found["done"] == sum(sizes) == 3 * sweeping.MARK_ROWS and found["total"] == 10_000
+    assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
     work.sweep._hands = hands
-    assert work.do("discard")["done"] == 10_000 - 3 * sweeping.MARK_ROWS
+    assert work.do("discard")["done"] == 10_000 - 3 * bulk.MARK_ROWS
     assert work.states() == {"discarded": 10_000}
 
 
@@ -135,7 +135,7 @@ def test_a_gateway_that_may_not_write_ends_it_and_it_can_be_begun_again(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A row that the host's trigger refuses is no reason to end; that nothing can be written is."""
-    monkeypatch.setattr(sweeping, "RETRY_S", 0.0)
+    monkeypatch.setattr(bulk, "RETRY_S", 0.0)
     work = Work(two, "INSERT INTO voucher VALUES (101, 'never');\nINSERT INTO voucher VALUES (102, 'lost')")
     two.b.execute("CREATE FUNCTION never() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN "
                   "IF NEW.code = ''never'' THEN RAISE EXCEPTION ''not that one''; END IF; RETURN NEW; END'; "
@@ -154,7 +154,7 @@ def test_a_gateway_that_may_not_write_ends_it_and_it_can_be_begun_again(
 def test_an_answer_is_given_in_time_whatever_it_was_asked_for(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "MAKE_S", 0.0)
+    monkeypatch.setattr(quarantine_view, "MAKE_S", 0.0)
     work = Work(two, "INSERT INTO voucher VALUES (101, 'a');\nINSERT INTO voucher VALUES (102, 'b')")
     ids = work.own.ids(0, 10, **ALL, state="kept")["ids"]
     assert work.active.make_some(ids, there=True) == {"made": ids[:1], "unfit": []}
@@ -182,12 +182,12 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     assert work.own.aside()["sets"] == []
     with own.transaction():
         for name in ("voucher", "guest"):
-            aside.keep(own, [("public", name)])
+            archived_copies.keep(own, [("public", name)])
     two.a.execute("CREATE SCHEMA hsmx_cluster_aside_20300506070809; CREATE SCHEMA hsmx_cluster_aside_of_mine")
     found = work.own.aside()
     first, former = found["sets"]
     assert found["database"] == two.a.server.database
-    assert (first["name"], first["current"], first["tables"], first["rows"]) == (aside.ASIDE, True, 2, 52)
+    assert (first["name"], first["current"], first["tables"], first["rows"]) == (archived_copies.ASIDE, True, 2, 52)
     assert first["kept_at"].endswith("+00:00") and first["bytes"] >= 16_384
     assert {(one["table"], one["copy"], one["rows"]) for one in first["listed"]} == {
         ("public.voucher", "public.voucher", 50), ("public.guest", "public.guest", 2)}
@@ -198,11 +198,11 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
     assert work.own.drop_aside(former["name"])["tables"] == 0
     two.a.execute('CREATE VIEW public.made_of_it AS SELECT * FROM hsmx_cluster_aside."public.guest"')
     with pytest.raises(DatabaseFailure, match="other objects depend"):
-        work.own.drop_aside(aside.ASIDE)
+        work.own.drop_aside(archived_copies.ASIDE)
     two.a.execute("DROP VIEW public.made_of_it; UPDATE hsmx_cluster.node SET copying = true")
     with pytest.raises(RequestRefused, match="first copy is under way"):
-        work.own.drop_aside(aside.ASIDE)
+        work.own.drop_aside(archived_copies.ASIDE)
     two.a.execute("UPDATE hsmx_cluster.node SET copying = false")
-    assert work.own.drop_aside(aside.ASIDE)["rows"] == 52
+    assert work.own.drop_aside(archived_copies.ASIDE)["rows"] == 52
     assert work.own.aside()["sets"] == []
     assert two.a.execute("SELECT count(*) FROM voucher") == [(50,)]

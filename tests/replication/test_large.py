@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import synchrony
-from flask_hsmx_cluster.replication.database import connect, one
+from flask_hsmx_cluster.replication import commit_mode
+from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
@@ -28,13 +28,13 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.follow(a, PEER_ROLE)
     a.be_synchronous()
     yield a, b
-    synchrony.set_name(a.connection, "")
+    commit_mode.set_name(a.connection, "")
     a.close()
     b.close()
 
 
 def rows(side: Side, table: str) -> int:
-    return int(one(side.connection, f"SELECT count(*) FROM {table}"))
+    return int(fetch_one(side.connection, f"SELECT count(*) FROM {table}"))
 
 
 def test_truncate_and_a_large_row_and_a_large_transaction(sides: tuple[Side, Side]) -> None:
@@ -45,7 +45,7 @@ def test_truncate_and_a_large_row_and_a_large_transaction(sides: tuple[Side, Sid
     b.wait_for(a)
     query = "SELECT id, length(code), md5(code) FROM voucher"
     assert b.connection.execute(query.encode()).fetchall() == a.connection.execute(query.encode()).fetchall()
-    assert one(b.connection, "SELECT length(code) FROM voucher") == 1 << 20
+    assert fetch_one(b.connection, "SELECT length(code) FROM voucher") == 1 << 20
     a.connection.execute("INSERT INTO voucher SELECT n, 'x' FROM generate_series(1001, 501000) n")
     b.wait_for(a)
     assert rows(b, "voucher") == 500_001
@@ -54,7 +54,7 @@ def test_truncate_and_a_large_row_and_a_large_transaction(sides: tuple[Side, Sid
 def test_a_gateway_that_is_long_busy_with_one_change_is_not_taken_for_dead(sides: tuple[Side, Side]) -> None:
     """While it applies it answers nothing; a stream that was ended would begin the change from its beginning."""
     a, b = sides
-    synchrony.set_name(a.connection, "")
+    commit_mode.set_name(a.connection, "")
 
     def senders() -> list[Any]:
         return a.connection.execute(b"SELECT pid, application_name FROM pg_stat_replication ORDER BY pid").fetchall()

@@ -12,7 +12,7 @@ import pytest
 import sqlalchemy.exc
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication import channel, checks, guard
+from flask_hsmx_cluster.replication import checks, subscriptions, write_fence
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
@@ -35,8 +35,8 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
     """The active gateway may write, the passive one's guard is armed."""
     both = TwoGateways(pair)
     for gateway in (both.a, both.b):
-        guard.arm(gateway.connection, SCOPE)
-    guard.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
+        write_fence.arm(gateway.connection, SCOPE)
+    write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()
 
@@ -113,7 +113,7 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
     migrations = Migrations(tmp_path, BILL)
     for gateway in (b, a):
         migrate(migrations, gateway)
-        channel.publish(gateway.connection, WITH_BILL)
+        subscriptions.publish(gateway.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.take_up(b.connection, a.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (2, 20)")
@@ -127,7 +127,7 @@ def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, ROOM_ANEW)
     migrate(migrations, b)
-    channel.publish(b.connection, SCOPE)
+    subscriptions.publish(b.connection, SCOPE)
     checks.take_up(b.connection, a.connection, SCOPE)
     wait_for(lambda: b.execute("SELECT number FROM room") == [(1,)])
     migrate(migrations, a)
@@ -140,7 +140,7 @@ def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
     """Commits had waited for both gateways, and the row was never sent: a subscription knows tables by their names."""
     made_anew(gateways, tmp_path)
     a, b = gateways.a, gateways.b
-    channel.publish(a.connection, SCOPE)
+    subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
     assert "room: made anew" in checks.fetch_anew(b.connection, a.connection)[0]
@@ -153,7 +153,7 @@ def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways
     made_anew(gateways, tmp_path)
     a, b = gateways.a, gateways.b
     fork = gateways.promote(b, a)
-    channel.publish(b.connection, SCOPE)
+    subscriptions.publish(b.connection, SCOPE)
     gateways.rejoin(a, b, fork)
     assert [(row.table_name, row.key) for row in a.quarantine()] == [("room", {"building": "north", "number": "2"})]
     assert a.execute("SELECT number FROM room") == b.execute("SELECT number FROM room") == [(1,)]

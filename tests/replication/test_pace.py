@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import channel, pace, promotion, synchrony
-from flask_hsmx_cluster.replication.database import connect, one
+from flask_hsmx_cluster.replication import commit_mode, promotion, subscriptions
+from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.pace import Pace
-from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Peer, Setup
+from flask_hsmx_cluster.replication.worker import Replicator
 from tests.bench.writers import Writers
 
 from .conftest import Pair
@@ -35,11 +35,11 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
 
 
 def flushes(side: Side) -> str:
-    return str(one(side.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION))
+    return str(fetch_one(side.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION))
 
 
 def pace_of(passive: Side, active: Side) -> Pace:
-    slots = [channel.slot_of(SUBSCRIPTION, passive.node_id)]
+    slots = [subscriptions.slot_of(SUBSCRIPTION, passive.node_id)]
     return Pace(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
                 lambda: active.node_id)
 
@@ -48,21 +48,21 @@ def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[
     a, b = sides
     pace_of(b, a).keep()
     wait_until(lambda: flushes(b) == "off")
-    worker = channel.streams(b.connection)[0].worker_pid
+    worker = subscriptions.streams(b.connection)[0].worker_pid
     a.be_synchronous()
     wait_until(lambda: flushes(b) == "on")
     a.connection.execute("SET synchronous_commit = on")
     a.connection.execute("INSERT INTO voucher VALUES (1)")
-    assert one(b.connection, "SELECT count(*) FROM voucher") == 1
-    synchrony.set_name(a.connection, "")
+    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 1
+    commit_mode.set_name(a.connection, "")
     wait_until(lambda: flushes(b) == "off")
-    assert channel.streams(b.connection)[0].worker_pid == worker, "the worker goes on"
+    assert subscriptions.streams(b.connection)[0].worker_pid == worker, "the worker goes on"
 
 
 def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeypatch: pytest.MonkeyPatch) -> None:
     """In an asynchronous pair it asked twenty times a second whether they had."""
     a, b = sides
-    monkeypatch.setattr(pace, "LOOK_SELDOM_S", 3600.0)
+    monkeypatch.setattr(commit_mode, "LOOK_SELDOM_S", 3600.0)
     pace_of(b, a).keep()
     wait_until(lambda: flushes(b) == "off")
     a.be_synchronous()
@@ -78,25 +78,27 @@ def test_it_ends_with_the_subscription_and_begins_again_when_told(sides: tuple[S
     assert thread is not None
     b.promote(2)
     wait_until(lambda: not thread.is_alive())
-    assert one(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", "a promotion is not held up"
+    assert fetch_one(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", "a promotion is not held up"
 
 
 def test_a_stream_whose_slot_is_lost_rests_until_a_rejoin(sides: tuple[Side, Side]) -> None:
     """Its worker tried for ever, and the gateway was taken for one that follows."""
     a, b = sides
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: not one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
+    wait_until(lambda: not fetch_one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
     a.connection.execute("SELECT pg_drop_replication_slot(%s)", (a.slot,))
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
     pace_of(b, a).keep()
-    wait_until(lambda: not channel.streams(b.connection)[0].enabled)
+    wait_until(lambda: not subscriptions.streams(b.connection)[0].enabled)
 
 
 def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side, Side]) -> None:
     """Four clients without a pause are faster than one worker that flushes each commit: it never caught up."""
     a, b = sides
     replicator = Replicator()
-    replicator._setup = Setup(a.server.dsn, NODE_IDS[0], Peer(NODE_IDS[1], (), 0, "", "", "1234", "", ""), SCOPE)
+    replicator._setup = ReplicatorConfig(
+        a.server.dsn, NODE_IDS[0], PeerDatabase(NODE_IDS[1], (), 0, "", "", "1234", "", ""), SCOPE
+    )
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     with Writers(a.server.connect, "INSERT INTO voucher VALUES (%s)") as writers:
         wait_until(lambda: len(writers.acknowledged) > 5000)
@@ -113,7 +115,7 @@ def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side
         wait_until(lambda: len(writers.acknowledged) > before + 1000)
         assert flushes(b) == "on"
     assert promotion.confirmed(a.connection, a.slot, 10)
-    assert one(b.connection, "SELECT count(*) FROM voucher") == len(writers.acknowledged)
+    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == len(writers.acknowledged)
     replicator.close()
 
 
@@ -127,4 +129,4 @@ def test_where_nobody_waits_for_a_flush_a_hand_over_does_not_either(sides: tuple
     for number in range(20):
         a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))
     assert promotion.confirmed(a.connection, a.slot, 5)
-    assert one(b.connection, "SELECT count(*) FROM voucher") == 20
+    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 20

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.access import (
     checked_addresses,
     present_access,
 )
-from flask_hsmx_cluster.replication.credentials import Credentials
+from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import prepare
 from flask_hsmx_cluster.replication.requirements import check

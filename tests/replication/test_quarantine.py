@@ -10,15 +10,17 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import access, quarantine, showing
-from flask_hsmx_cluster.replication.channel import slot_of
-from flask_hsmx_cluster.replication.database import DatabaseFailure, one
-from flask_hsmx_cluster.replication.keeper import Keeper
+from flask_hsmx_cluster.replication import access
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine import Filter, QuarantinedRow, Slot, Source, describe, mark
-from flask_hsmx_cluster.replication.reapply import ReapplyConflict, make, request
+from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
+from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
+from flask_hsmx_cluster.replication.quarantine.reapply import ReapplyConflict, make, request
+from flask_hsmx_cluster.replication.quarantine.store import Filter, QuarantinedRow, Slot, Source, describe, mark
+from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
+from flask_hsmx_cluster.replication.subscriptions import slot_of
 
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for
@@ -61,7 +63,7 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
     source = Source(two.a.id, fork.term)
     # The slot begins before the fork: nothing confirmed is kept through a crash.
     for expected in (1, 0, 0):
-        kept = quarantine.keep(two.a.connection, source, slots(two, fork))
+        kept = quarantine_store.keep(two.a.connection, source, slots(two, fork))
         assert (kept.rows, kept.transactions) == (expected, expected)
     (row,) = two.a.quarantine()
     assert (row.key, row.new_row, row.old_row) == (
@@ -71,26 +73,28 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
 
 def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGateways) -> None:
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    quarantine.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+    quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
-    within = one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
+    within = fetch_one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
     with pytest.raises(MalformedMessage, match="within a transaction"):
-        quarantine.keep(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
+        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
     assert two.a.quarantine() == ()
 
 
 def test_a_big_transaction_and_big_rows_are_kept_whole(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(quarantine, "WRITE_ROWS", 100)
-    monkeypatch.setattr(quarantine, "WRITE_BYTES", 1_500_000)
+    monkeypatch.setattr(quarantine_store, "WRITE_ROWS", 100)
+    monkeypatch.setattr(quarantine_store, "WRITE_BYTES", 1_500_000)
     fork = part(two, "INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 1999) n;\n"
                      "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
                      "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004")
-    kept = quarantine.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     assert (kept.transactions, kept.rows) == (3, 1006)
-    assert one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
-    assert one(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
-    assert one(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine") == 1_000_000
+    assert fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
+    assert fetch_one(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
+    assert (
+        fetch_one(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine") == 1_000_000
+    )
 
 
 def test_reading_the_second_slot_does_not_wait_for_what_the_first_one_made_it_write(
@@ -98,31 +102,31 @@ def test_reading_the_second_slot_does_not_wait_for_what_the_first_one_made_it_wr
 ) -> None:
     """The log on the disk may end amid a record of our own, which then comes whole only with our own commit."""
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    write = quarantine._Writer._write
+    write = quarantine_store._Writer._write
 
-    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine._Writer) -> None:
+    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._Writer) -> None:
         write(writer)
         own = writer._own
         own.execute("SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
-        wait_for(lambda: bool(one(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
+        wait_for(lambda: bool(fetch_one(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
 
-    monkeypatch.setattr(quarantine._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
+    monkeypatch.setattr(quarantine_store._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")
     bulk = Slot(slot_of(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
-    kept = quarantine.keep(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
+    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
     assert kept.rows == 1
 
 
 def test_a_slot_that_is_gone_is_said(two: TwoGateways) -> None:
     with pytest.raises(DatabaseFailure, match="does not exist"):
-        quarantine.keep(two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")])
+        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")])
 
 
 def test_what_the_active_gateway_must_know_of_a_row_that_was_changed_often_fits_into_memory(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What it was first, which the active gateway may still have, and what it was last; not each value between."""
-    monkeypatch.setattr("flask_hsmx_cluster.replication.reapply.BASES_SIZE", 45_000)
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.reapply.BASES_SIZE", 45_000)
     changes = ";\n".join(f"UPDATE guest SET name = repeat('{n}', 10000) WHERE id = '{G1}'" for n in range(1, 8))
     last = rejoined(two, changes)[-1]
     asked = request(two.a.connection, last.id)
@@ -144,8 +148,8 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
         "'insert', jsonb_build_object('id', n::text), jsonb_build_object('id', n::text, 'photo', repeat('x', 90000)) "
         "FROM generate_series(1, 60) n")
     read: list[int] = []
-    tell = showing.tell
-    monkeypatch.setattr(showing, "tell", lambda row, *rest: (read.append(row.id), tell(row, *rest))[1])
+    tell = quarantine_view.tell
+    monkeypatch.setattr(quarantine_view, "tell", lambda row, *rest: (read.append(row.id), tell(row, *rest))[1])
     fetched = []
 
     class Noted(QuarantinedRow):
@@ -153,15 +157,17 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
             fetched.append(values[0])
             super().__init__(*values)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(quarantine, "QuarantinedRow", Noted)
-    page = showing.page(two.a.connection, Filter(state="kept"), after=0, limit=200, names={}, whole=True)
+    monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
+    page = quarantine_view.page(two.a.connection, Filter(state="kept"), after=0, limit=200, names={}, whole=True)
     assert len(page["rows"]) == 1 and page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
     seen, after = 1, page["after"]
     while after is not None:
-        page = showing.page(two.a.connection, Filter(state="kept"), after=after, limit=200, names={}, whole=True)
+        page = quarantine_view.page(
+            two.a.connection, Filter(state="kept"), after=after, limit=200, names={}, whole=True
+        )
         seen, after = seen + len(page["rows"]), page["after"]
-    assert seen == 60 and showing.page(two.a.connection, Filter(), after=0, limit=60, names={})["after"] is None
+    assert seen == 60 and quarantine_view.page(two.a.connection, Filter(), after=0, limit=60, names={})["after"] is None
 
 
 def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
@@ -172,8 +178,8 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
     assert describe(kept[1], names, UTC).startswith("voucher 1 changed ")
     assert describe(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
-    first = showing.page(own, Filter(), after=0, limit=5, names={})
-    second = showing.page(own, Filter(), after=first["after"], limit=50, names={})
+    first = quarantine_view.page(own, Filter(), after=0, limit=5, names={})
+    second = quarantine_view.page(own, Filter(), after=first["after"], limit=50, names={})
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
@@ -181,10 +187,10 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
         Filter(state="kept", table="voucher"): 4, Filter(table="'; DROP"): 0,
     }  # fmt: skip
     for only, number in count.items():
-        assert quarantine.count(own, only) == number, only
+        assert quarantine_store.count(own, only) == number, only
     assert mark(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
     assert mark(two.a.connection, [kept[0].id], "kept", "discarded") == 0
-    assert quarantine.count(own, Filter(state="discarded")) == 2
+    assert quarantine_store.count(own, Filter(state="discarded")) == 2
 
 
 def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
@@ -192,28 +198,28 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     rejoined(two, f"INSERT INTO voucher {many}")
     own, ids, after = two.a.connection, [], 0
     while True:
-        page = showing.page(own, Filter(state="kept"), after=after, limit=50, names={}, whole=True)
-        assert len(json.dumps(page)) < showing.PAGE_BYTES + showing.WHOLE_BYTES
+        page = quarantine_view.page(own, Filter(state="kept"), after=after, limit=50, names={}, whole=True)
+        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
-    brief = showing.page(own, Filter(state="kept"), after=0, limit=50, names={})
+    brief = quarantine_view.page(own, Filter(state="kept"), after=0, limit=50, names={})
     assert len(brief["rows"]) > 20 and all(row["shortened"] for row in brief["rows"])
     assert brief["rows"][0]["new_row"]["photo"].endswith("…") and brief["rows"][0]["new_row"]["id"] == "201"
     assert brief["tables"] == [{"table": "public.voucher", "rows": 60}] and brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
-    assert showing.page(own, Filter(state="discarded"), after=0, limit=50, names={})["total"] == 1
+    assert quarantine_view.page(own, Filter(state="discarded"), after=0, limit=50, names={})["total"] == 1
 
 
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
     (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
-    row = showing.single(two.a.connection, kept.id, {two.a.id: "gw-a"})
+    row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"})
     assert row["text"].startswith("voucher 201 created ") and row["text"].endswith("on gw-a")
     assert not row["shortened"] and len(row["new_row"]["photo"]) == 50000
     with pytest.raises(RequestRefused, match="no row"):
-        showing.single(two.a.connection, kept.id + 1000, {})
+        quarantine_view.single(two.a.connection, kept.id + 1000, {})
 
 
 def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
@@ -317,7 +323,7 @@ def test_a_crash_between_making_and_marking_makes_nothing_twice(two: TwoGateways
         make(two.b.connection, request(two.a.connection, row.id), two.scope, active_id=two.b.id)
         if row.table_name != "room":
             again(two, row)
-    assert one(two.b.connection, "SELECT count(*) FROM public.stay") == 3
+    assert fetch_one(two.b.connection, "SELECT count(*) FROM public.stay") == 3
 
 
 # Rows of 1 MB
@@ -333,15 +339,15 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
         two, f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
              f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
              f"UPDATE voucher SET photo = {BIG} WHERE id = 1")
-    told = showing.single(two.a.connection, kept[0].id, {})
-    assert told["shortened"] and len(json.dumps(told)) < showing.WHOLE_BYTES + 2_000
+    told = quarantine_view.single(two.a.connection, kept[0].id, {})
+    assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
     assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
-    page = showing.page(two.a.connection, Filter(), after=0, limit=50, names={})
-    assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * showing.BRIEF_BYTES + 5_000
+    page = quarantine_view.page(two.a.connection, Filter(), after=0, limit=50, names={})
+    assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)")[0]
     assert longest == 2 * (2 << 20)
-    keeper: Any = Keeper(lambda: two.a.connection, lambda: None, lambda: None)  # type: ignore[arg-type, return-value]
+    keeper: Any = QuarantineView(lambda: two.a.connection, lambda: None, lambda: None)  # type: ignore[arg-type, return-value]
     pieces = [""]
     while len("".join(pieces)) < longest:
         pieces.append(keeper.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])

@@ -9,8 +9,8 @@ from flask import Flask
 from sqlalchemy import Engine, create_engine, text
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.network.clock import boot_time_s
-from flask_hsmx_cluster.replication import guard, schema
+from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication import schema, write_fence
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import Pair
@@ -38,7 +38,7 @@ def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
     with pair.b.connect() as agent:
         agent.execute("CREATE TABLE voucher (id int PRIMARY KEY); CREATE TABLE note (id int PRIMARY KEY)")
         schema.install(agent, "b" * 32, "a" * 32)
-        guard.arm(agent, SCOPE)
+        write_fence.arm(agent, SCOPE)
 
         answer = client.post("/voucher/1")
         assert answer.status_code == 409 and "This gateway stands by" in answer.text
@@ -47,7 +47,7 @@ def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
         client.application.config["PROPAGATE_EXCEPTIONS"] = False
         assert client.post("/note/1").status_code == 500, "any other error of the database stays what it is"
 
-        guard.grant(agent, 1, boot_time_s() + 60)
+        write_fence.grant(agent, 1, boot_time_s() + 60)
         assert client.post("/voucher/1").text == "added"
         assert agent.execute("SELECT count(*) FROM voucher").fetchone() == (1,)
     engine.dispose()

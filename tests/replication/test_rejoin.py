@@ -11,18 +11,19 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import channel, quarantine
 from flask_hsmx_cluster.replication import rejoin as rejoin_module
-from flask_hsmx_cluster.replication.channel import slot_of
-from flask_hsmx_cluster.replication.database import DatabaseFailure, one
-from flask_hsmx_cluster.replication.lives import went_back
+from flask_hsmx_cluster.replication import subscriptions
+from flask_hsmx_cluster.replication.config import ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine import FOUND_BY_COMPARISON, QuarantinedRow
-from flask_hsmx_cluster.replication.replace import Replacement
-from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
+from flask_hsmx_cluster.replication.quarantine.store import FOUND_BY_COMPARISON, QuarantinedRow
+from flask_hsmx_cluster.replication.row_resync import Replacement
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Setup
+from flask_hsmx_cluster.replication.subscriptions import slot_of
+from flask_hsmx_cluster.replication.timelines import went_back
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for
@@ -95,19 +96,19 @@ def test_without_divergence_the_stream_goes_on(two: TwoGateways) -> None:
     assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
     assert (rejoined.kept, rejoined.replaced, two.a.quarantine()) == (0, 0, ())
     together(two)
-    assert one(two.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    assert fetch_one(two.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
 def test_a_stream_that_goes_on_reaches_the_other_gateway_as_it_is_now(two: TwoGateways) -> None:
     """Its password or certificate may be another than when the subscription was made."""
     fork = two.promote(two.a, two.b)
-    channel.disable(two.b.connection)
-    for name in channel.subscriptions(two.scope):
+    subscriptions.disable(two.b.connection)
+    for name in subscriptions.subscriptions(two.scope):
         two.b.execute(f"ALTER SUBSCRIPTION {name} CONNECTION 'host=127.0.0.2 port=1 user=x password=x'")
     two.a.execute("INSERT INTO voucher VALUES (100, 'new', 1)")
     two.rejoin(two.b, two.a, fork)
     two.settle(two.a, two.b)
-    assert one(two.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    assert fetch_one(two.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
 def test_a_subscription_that_was_dropped_by_half_keeps_nobody_from_joining_again(two: TwoGateways) -> None:
@@ -162,8 +163,8 @@ def test_divergence_is_kept_and_replaced(two: TwoGateways) -> None:
         ("a Ann",), ("a Bob",)]
     assert two.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
     # Nothing of it counts as written here.
-    kept = quarantine.keep(two.a.connection, quarantine.Source(two.a.id, fork.term), [
-        quarantine.Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)])
+    kept = quarantine_store.keep(two.a.connection, quarantine_store.Source(two.a.id, fork.term), [
+        quarantine_store.Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)])
     assert kept.rows == 0
 
 
@@ -355,7 +356,7 @@ def test_a_gateway_that_went_back_in_time_is_compared(two: TwoGateways) -> None:
     rejoined = two.rejoin(two.a, two.b, fork)
     assert set(rejoined.ways.values()) == {"compare"} and "went back in time" in rejoined.reasons[0]
     together(two)
-    assert one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
+    assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
     assert went_back(two.b.connection, two.b.id, "0/0", two.a.connection) == ""
     assert "ends at" in went_back(two.b.connection, two.b.id, "FFFFFFFF/0", two.a.connection)
 
@@ -365,7 +366,7 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(two: Two
     fork = part(two, written="INSERT INTO log VALUES (100, 'new')")
     two.rejoin(two.a, two.b, fork)
     replicator = Replicator()
-    replicator._setup = Setup(two.a.server.dsn, two.a.id, None, SCOPE)
+    replicator._setup = ReplicatorConfig(two.a.server.dsn, two.a.id, None, SCOPE)
     assert replicator.look()["follows"]
     two.a.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
     assert not replicator.look()["follows"]
@@ -420,9 +421,9 @@ def test_random_writes_on_both_sides(two: TwoGateways) -> None:
         untouched = local_rows(two.a), local_rows(two.b)
         notes = dict(two.a.execute("SELECT id, local_note FROM guest"))
         two.a.restart()
-        before = one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+        before = fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         rejoined = two.rejoin(two.a, two.b, fork, most_applied=chance.choice((0, 1 << 30)))
-        after = one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+        after = fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         assert rejoined.kept == after - before == expected
         for _ in range(20):
             random_write(two.b, chance)

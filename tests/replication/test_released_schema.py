@@ -10,8 +10,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import aside, schema
-from flask_hsmx_cluster.replication.quarantine import Filter, stream
+from flask_hsmx_cluster.replication import schema
+from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.quarantine.store import Filter, stream
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from ..upgrade.installation import released_versions, take_out
@@ -65,7 +66,9 @@ def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
         assert schema.node_id(connection) == NODE_IDS[0]
         (row,) = stream(connection, Filter(), after=0, limit=10, longest=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
-        assert [(one.table, one.copy) for one in aside.sets(connection)[0].listed] == [("public.voucher",) * 2]
+        assert [(one.table, one.copy) for one in archived_copies.sets(connection)[0].listed] == [
+            ("public.voucher",) * 2
+        ]
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO voucher VALUES (2)")
         side.promote(4)

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import aside, channel, schema, synchrony
-from flask_hsmx_cluster.replication.database import DatabaseFailure
+from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
-from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Peer, Setup
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .side import NODE_IDS, Side, boot_time_s, wait_until
@@ -24,8 +25,8 @@ TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 def replicator_of(side: Side) -> Replicator:
     """Return one that was told its set-up."""
     replicator = Replicator()
-    peer = Peer(side.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator._setup = Setup(side.server.dsn, side.node_id, peer, side.scope)
+    peer = PeerDatabase(side.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    replicator._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, side.scope)
     return replicator
 
 
@@ -87,10 +88,10 @@ def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) ->
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(side)
     replicator.promote(1, boot_time_s() + 60)
-    synchrony.set_name(side.connection, SUBSCRIPTION)
+    commit_mode.set_name(side.connection, SUBSCRIPTION)
     assert slots(side) == [slot_name(side.peer_id)]
-    replicator.configure(Setup(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
-    assert slots(side) == [] and synchrony.name(side.connection) == ""
+    replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
+    assert slots(side) == [] and commit_mode.name(side.connection) == ""
     side.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
     side.close()
     replicator.close()
@@ -108,16 +109,16 @@ def test_a_gateway_whose_node_store_was_made_anew_joins_as_a_new_one(
     b.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
     replicator = Replicator()
     monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
-    peer = Peer(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     for node_id, joined in ((b.node_id, "7"), ("c" * 32, None)):
-        setup = Setup(b.server.dsn, node_id, peer, SCOPE)
+        setup = ReplicatorConfig(b.server.dsn, node_id, peer, SCOPE)
         if interrupted:
             with monkeypatch.context() as patch, pytest.raises(DatabaseFailure):
-                patch.setattr(channel, "publish", power_fails)
+                patch.setattr(subscriptions, "publish", power_fails)
                 replicator.configure(setup, keep_lease=False)
         replicator.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
-        assert len(channel.streams(b.connection)) == (1 if joined else 0)
+        assert len(subscriptions.streams(b.connection)) == (1 if joined else 0)
     for one in (a, b, replicator):
         one.close()
 
@@ -132,8 +133,8 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
     b.follow(a)
     replicator = Replicator()
     monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
-    peer = Peer(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator.configure(Setup(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
+    peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
     replicator.tend_passive()
     yield b, replicator
     for one in (a, b, replicator):
@@ -169,10 +170,10 @@ def test_a_reader_that_comes_back_at_once_does_not_keep_the_slot_of_a_gateway_th
         connection.execute("SELECT pg_reload_conf()")
     for _ in range(5):
         b.follow(a)
-        channel.drop_all_slots(a.connection)
+        subscriptions.drop_all_slots(a.connection)
         assert slots(a) == []
-        channel.forget_subscriptions(b.connection)
-        channel.make_slots(a.connection, SCOPE, a.peer_id)
+        subscriptions.forget_subscriptions(b.connection)
+        subscriptions.make_slots(a.connection, SCOPE, a.peer_id)
     a.close()
     b.close()
 
@@ -189,10 +190,10 @@ def test_positions_are_not_forgotten_before_a_promotion_has_noted_them(pair: Pai
     replicator.tend_active()
     with pytest.raises(RequestRefused):
         replicator.fork()
-    assert [stream.name for stream in channel.streams(b.connection)] == [SUBSCRIPTION]
+    assert [stream.name for stream in subscriptions.streams(b.connection)] == [SUBSCRIPTION]
     replicator.renew(2, boot_time_s() + 60)
     assert replicator.fork()["lsn"] != "0/0"
-    assert channel.streams(b.connection) == []
+    assert subscriptions.streams(b.connection) == []
     for one in (a, b, replicator):
         one.close()
 
@@ -240,7 +241,7 @@ def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, m
     b.follow(a)
     replicator = replicator_of(b)
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: channel.streams(b.connection)[0].worker_pid is None)
+    wait_until(lambda: subscriptions.streams(b.connection)[0].worker_pid is None)
     replicator._applied, replicator._peer_dsn = {SUBSCRIPTION: "FF/0"}, a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
     replicator.follow({})
@@ -275,12 +276,12 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
     before = slots(a), slots(b)
     replicator = Replicator()
     replicator.stand_by(a.server.dsn, "c" * 32)
-    assert synchrony.name(a.connection) == SUBSCRIPTION, "what another machine has left is not touched"
+    assert commit_mode.name(a.connection) == SUBSCRIPTION, "what another machine has left is not touched"
     for side in (a, b):
         replicator.stand_by(side.server.dsn, side.node_id)
-    assert synchrony.name(a.connection) == ""
+    assert commit_mode.name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
-    assert [stream.enabled for stream in channel.streams(b.connection)] == [False]
+    assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]
     assert (slots(a), slots(b)) == before
     for side in (a, b):
         side.close()
@@ -298,12 +299,12 @@ def test_a_gateway_that_leaves_keeps_what_waits_in_its_quarantine(pair: Pair) ->
                VALUES (gen_random_uuid(), %s, 1, 1, '0/1', now(), 'public', 'voucher', 'insert',
                    jsonb_build_object('id', %s::int))""", (NODE_IDS[0], number))
         left.forget(side.server.dsn, NODE_IDS[0])
-    (kept,) = aside.sets(side.connection)
+    (kept,) = archived_copies.sets(side.connection)
     rows = [side.connection.execute(f'SELECT new_row FROM {kept.name}."{one.copy}"').fetchall() for one in kept.listed]
     assert {one.table for one in kept.listed} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
     schema.install(side.connection, NODE_IDS[0], "")
     left.forget(side.server.dsn, NODE_IDS[0])
-    assert len(aside.sets(side.connection)[0].listed) == 2, "an empty one is not kept"
+    assert len(archived_copies.sets(side.connection)[0].listed) == 2, "an empty one is not kept"
     side.close()
     left.close()

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import server_files
+from flask_hsmx_cluster.replication import connections
 from flask_hsmx_cluster.replication.access import (
     pin_certificate,
 )
-from flask_hsmx_cluster.replication.database import DatabaseFailure
+from flask_hsmx_cluster.replication.connections import DatabaseFailure
 
 from .stock import Ready
 
@@ -27,7 +27,7 @@ def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
     (tmp_path / "file.hsmx_cluster").write_text("left by a crash")
 
     def write(sent: bytes) -> int:
-        arguments = ["sh", "-euc", server_files._WRITE, "sh", str(path), sha256(b"new content").hexdigest()]
+        arguments = ["sh", "-euc", connections._WRITE, "sh", str(path), sha256(b"new content").hexdigest()]
         return subprocess.run(arguments, input=sent, capture_output=True).returncode
 
     assert write(b"bmV3IGNv") != 0
@@ -40,20 +40,20 @@ def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
 def test_server_files(ready: Ready) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
-        path = server_files.data_file(connection, "it's a; $(touch x) file")
-        assert server_files.read_file(connection, path) is None
+        path = connections.data_file(connection, "it's a; $(touch x) file")
+        assert connections.read_file(connection, path) is None
         for each in (content, b""):
-            server_files.write_file(connection, path, each)
-            assert server_files.read_file(connection, path) == each == Path(path).read_bytes()
+            connections.write_file(connection, path, each)
+            assert connections.read_file(connection, path) == each == Path(path).read_bytes()
         assert stat.S_IMODE(Path(path).stat().st_mode) == 0o600
         Path(path).unlink()
         with pytest.raises(DatabaseFailure, match="cannot write /nowhere/x"):
-            server_files.write_file(connection, "/nowhere/x", b"")
+            connections.write_file(connection, "/nowhere/x", b"")
         for bad in ("relative", "/a\nb", ""):
             with pytest.raises(RequestRefused):
-                server_files.write_file(connection, bad, b"")
+                connections.write_file(connection, bad, b"")
         with pytest.raises(RequestRefused, match="larger"):
-            server_files.write_file(connection, path, bytes(server_files.MAX_BYTES + 1))
+            connections.write_file(connection, path, bytes(connections.MAX_BYTES + 1))
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])

@@ -9,11 +9,10 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commands, unprepare
-from flask_hsmx_cluster.replication.credentials import Credentials
-from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication import commands, prepare
+from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.setup import Setup
+from flask_hsmx_cluster.replication.worker import Replicator
 from sample_app.lab.postgres import PostgresServer, free_port
 
 from .side import NODE_IDS
@@ -98,7 +97,7 @@ def test_nothing_is_left_of_preparing(
     replicator = Replicator()
     stored = Credentials.load(path)
     assert stored is not None
-    replicator.configure(Setup(stored.dsn, NODE_IDS[0], None, SCOPE), keep_lease=False)
+    replicator.configure(ReplicatorConfig(stored.dsn, NODE_IDS[0], None, SCOPE), keep_lease=False)
     replicator.close()
     with pytest.raises(RequestRefused, match="still belongs to a cluster"):
         commands.unprepare(server.dsn, None, path, force=False)
@@ -106,7 +105,7 @@ def test_nothing_is_left_of_preparing(
 
     for step in ("remove_access", "restore", "remove_file"):  # each is done, and then the machine loses its power
         with monkeypatch.context() as patched:
-            patched.setattr(unprepare, step, _then_off(getattr(unprepare, step)))
+            patched.setattr(prepare, step, _then_off(getattr(prepare, step)))
             with pytest.raises(PowerLoss):
                 commands.unprepare(server.dsn, None, path, force=True)
     last = commands.unprepare(server.dsn, None, path, force=False)
@@ -114,4 +113,4 @@ def test_nothing_is_left_of_preparing(
     server.stop()
     server.start()
     assert _found(server) == before
-    assert commands.unprepare(server.dsn, None, path, force=False) == unprepare.Removal((), (), False)
+    assert commands.unprepare(server.dsn, None, path, force=False) == prepare.Removal((), (), False)

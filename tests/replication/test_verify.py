@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.replication import verify as verify_module
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.verify import Progress
+from flask_hsmx_cluster.replication.verify import VerifyProgress
 
 from .conftest import Pair
 from .gateways import TwoGateways
@@ -26,7 +26,7 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
 
 @pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
 def test_equal_whatever_the_chunks(two: TwoGateways, chunk: int) -> None:
-    seen: list[Progress] = []
+    seen: list[VerifyProgress] = []
     result = two.verify(two.a, two.b, chunk=chunk, progress=seen.append)
     assert result.equal and {table.table for table in result.tables} == {
         "voucher", "room", "guest", "stay", "setting", "link", "log", "hsmx_cluster.incarnation",

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import access, channel, lives, rejoin
-from flask_hsmx_cluster.replication.database import DatabaseFailure, connect, one
-from flask_hsmx_cluster.replication.lives import went_back
+from flask_hsmx_cluster.replication import access, rejoin, subscriptions, timelines
+from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION
-from flask_hsmx_cluster.replication.pace import Pace
-from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.setup import Peer, Setup
+from flask_hsmx_cluster.replication.timelines import went_back
+from flask_hsmx_cluster.replication.worker import Replicator
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways, wait_for
@@ -65,11 +65,11 @@ def revert_passive(two: TwoGateways) -> None:
         pace_of_b(two).keep()
         two.a.execute("INSERT INTO voucher VALUES (1, 'confirmed by both')")
         two.settle(two.a, two.b)
-        reached = one(two.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
-        wait_for(lambda: bool(one(
+        reached = fetch_one(two.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
+        wait_for(lambda: bool(fetch_one(
             two.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached)))
 
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     two.settle(two.a, two.b)
     put_back(two.b, confirmed)
     two.a.execute("INSERT INTO voucher VALUES (2, 'later')")
@@ -88,7 +88,7 @@ def may_follow(two: TwoGateways) -> bool:
 
 def grow_past(gateway: Gateway, position: str) -> None:
     """Let a gateway's log be longer than that, by what concerns nobody else."""
-    while not one(gateway.connection, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", position):
+    while not fetch_one(gateway.connection, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", position):
         gateway.execute("SELECT pg_switch_wal()")
         gateway.execute("CREATE TABLE of_its_own AS SELECT 1 AS n")
         gateway.execute("DROP TABLE of_its_own")
@@ -101,15 +101,18 @@ def power_fails(*_: object) -> None:
 def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     revert(two)
     fork = two.promote(two.a, two.b)
-    wait_for(lambda: bool(one(two.a.connection, "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn IS NOT NULL "
+    wait_for(lambda: bool(fetch_one(two.a.connection,
+                                    "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn IS NOT NULL "
                               "AND application_name = 'hsmx_cluster' AND state = 'streaming'")))  # fmt: skip
     replicator = Replicator()
-    replicator._setup = Setup(two.a.server.dsn, two.a.id, Peer(two.b.id, (), 0, "", "", "1234", "", ""), two.scope)
+    replicator._setup = ReplicatorConfig(
+        two.a.server.dsn, two.a.id, PeerDatabase(two.b.id, (), 0, "", "", "1234", "", ""), two.scope
+    )
     assert not any(replicator.watch.look()["caught_up"] for _ in range(3)), "its commits would wait for nothing"
     replicator.close()
 
     pace_of_b(two)._run()
-    assert not any(stream.enabled for stream in channel.streams(two.b.connection))
+    assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin.Replacement, "apply", power_fails)
@@ -127,14 +130,14 @@ def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: p
 
 def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGateways) -> None:
     """The active gateway's disk was put back while it was active, and clients wrote on at once."""
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     revert(two)
-    lives.number(two.a.connection, two.a.id)  # as its replicator does before anybody may write
-    (position,) = (each.origin_lsn for each in channel.streams(two.b.connection) if each.name == SUBSCRIPTION)
+    timelines.number(two.a.connection, two.a.id)  # as its replicator does before anybody may write
+    (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
     grow_past(two.a, position)
     assert "begun anew" in went_back(two.a.connection, two.a.id, position, two.b.connection)
     pace_of_b(two)._run()
-    assert not any(stream.enabled for stream in channel.streams(two.b.connection))
+    assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
     fork = two.promote(two.a, two.b)
     assert set(two.rejoin(two.b, two.a, fork).ways.values()) == {"compare"}
     assert len(two.b.quarantine()) == 500, "what both had confirmed is kept"
@@ -145,47 +148,47 @@ def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGatew
 
 def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_it_logs(two: TwoGateways) -> None:
     """The other one has taken over meanwhile: it has all, and the older one must fetch what its disk has lost."""
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     revert(two)
-    lives.begin(two.a.connection)
+    timelines.begin(two.a.connection)
     two.a.execute("DELETE FROM voucher WHERE id = 1000")
     fork = two.promote(two.b, two.a)
     grow_past(two.a, fork.lsn)
     rejoined = two.rejoin(two.a, two.b, fork)
     assert set(rejoined.ways.values()) == {"compare"} and "this gateway went back in time" in rejoined.reasons[0]
     two.settle(two.b, two.a)
-    assert one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
+    assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert two.verify(two.b, two.a).equal
 
 
 def test_a_server_that_only_crashed_has_not_gone_back(two: TwoGateways) -> None:
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     two.a.execute("INSERT INTO voucher VALUES (1, 'one')")
     two.settle(two.a, two.b)
     two.a.connection.close()
     two.a.server.kill()
     two.a.server.start()
     two.a.connection = connect(two.a.server.dsn)
-    (position,) = (each.origin_lsn for each in channel.streams(two.b.connection) if each.name == SUBSCRIPTION)
-    assert lives.returned_older(two.a.connection, position) == ""
+    (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
+    assert timelines.returned_older(two.a.connection, position) == ""
     assert went_back(two.a.connection, two.a.id, position, two.b.connection) == ""
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     two.a.execute("INSERT INTO voucher VALUES (2, 'two')")
     two.settle(two.a, two.b)
-    (position,) = (each.origin_lsn for each in channel.streams(two.b.connection) if each.name == SUBSCRIPTION)
+    (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
     assert went_back(two.a.connection, two.a.id, position, two.b.connection) == ""
-    assert lives.returned_older(two.a.connection, position) == ""
+    assert timelines.returned_older(two.a.connection, position) == ""
 
 
 @pytest.mark.parametrize("late", [False, True])
 def test_a_passive_gateway_that_was_put_back_is_compared(two: TwoGateways, late: bool) -> None:
     """It was taken for one that has all, and after a fail-over a write that both had confirmed was missing."""
     revert_passive(two)
-    grow_past(two.b, one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    grow_past(two.b, fetch_one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
     if late:  # its agent begins long after its server
         two.b.execute("CHECKPOINT")
     pace_of_b(two).keep()
-    wait_for(lambda: not any(stream.enabled for stream in channel.streams(two.b.connection)))
+    wait_for(lambda: not any(stream.enabled for stream in subscriptions.streams(two.b.connection)))
     rejoined = two.rejoin(two.b, two.a, two.promote(two.a, two.b))
     assert set(rejoined.ways.values()) == {"compare"} and "this gateway went back in time" in rejoined.reasons[0]
     two.settle(two.a, two.b)
@@ -196,11 +199,11 @@ def test_a_passive_gateway_that_was_put_back_is_compared(two: TwoGateways, late:
 def test_a_gateway_that_was_put_back_and_became_active_is_compared_with(two: TwoGateways) -> None:
     """The one that had noted it was lost meanwhile, and comes back to one that lacks what both had confirmed."""
     revert_passive(two)
-    lives.begin(two.b.connection)
+    timelines.begin(two.b.connection)
     fork = two.promote(two.b, two.a)
-    grow_past(two.b, one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    grow_past(two.b, fetch_one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
     two.b.restart()
-    lives.number(two.b.connection, two.b.id)
+    timelines.number(two.b.connection, two.b.id)
     rejoined = two.rejoin(two.a, two.b, fork)
     assert set(rejoined.ways.values()) == {"compare"} and "the active gateway went back" in rejoined.reasons[0]
     assert [row.key for row in two.a.quarantine()] == [{"id": "1"}]
@@ -215,11 +218,11 @@ def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
 ) -> None:
     """What proved that one of them had gone back was gone, and they differed for good."""
     if put_back == "active":
-        lives.number(two.a.connection, two.a.id)
+        timelines.number(two.a.connection, two.a.id)
         revert(two)
     else:
         revert_passive(two)
-        lives.begin(two.b.connection)
+        timelines.begin(two.b.connection)
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin.Replacement, "apply", power_fails)
         two.rejoin(two.b, two.a, two.promote(two.a, two.b))
@@ -232,33 +235,33 @@ def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
 
 
 def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(two: TwoGateways) -> None:
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     for number, end in enumerate((two.b.server.stop, two.b.server.kill, two.a.server.kill)):
         assert may_follow(two)
         two.a.execute("INSERT INTO voucher VALUES (%s)", number)
         two.settle(two.a, two.b)
-        lives.note(two.b.connection, two.a.connection)
+        timelines.note(two.b.connection, two.a.connection)
         assert may_follow(two), "it reached the other one anew"
         gateway = two.a if end == two.a.server.kill else two.b
         gateway.connection.close()
         end()
         gateway.server.start()
         gateway.connection = connect(gateway.server.dsn)
-        lives.begin(gateway.connection)
-    lives.number(two.a.connection, two.a.id)
+        timelines.begin(gateway.connection)
+    timelines.number(two.a.connection, two.a.id)
     assert may_follow(two)
     fork = two.promote(two.b, two.a)
-    lives.number(two.b.connection, two.b.id)
+    timelines.number(two.b.connection, two.b.id)
     two.b.restart()
     assert two.rejoin(two.a, two.b, fork).reasons == ()
 
 
 def test_the_other_gateway_may_note_how_far_it_has_come_and_nothing_else(two: TwoGateways) -> None:
-    lives.number(two.a.connection, two.a.id)
+    timelines.number(two.a.connection, two.a.id)
     access.grant_shared(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
-        lives.note(two.b.connection, peer)
+        timelines.note(two.b.connection, peer)
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             peer.execute("UPDATE hsmx_cluster.life SET numbered_lsn = '0/0'")
-    assert one(two.a.connection, "SELECT follower_lsn > '0/0' FROM hsmx_cluster.life")
+    assert fetch_one(two.a.connection, "SELECT follower_lsn > '0/0' FROM hsmx_cluster.life")

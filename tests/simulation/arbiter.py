@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from flask_hsmx_cluster.agent.arbiter.hand import WORDS, ArbiterHand
 from flask_hsmx_cluster.arbiter.etcd import STEP_S
-from flask_hsmx_cluster.decision.model import ArbiterUse, Plan, Timing, Word
+from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
+from flask_hsmx_cluster.heartbeat.worker_clients import WORDS, ArbiterClient
 
 from .machine import Machine
 from .world import ALL_PATHS, TIMING, World
@@ -140,7 +140,7 @@ class ArbiterWorld(World):
         self.delay_s = ROUND_TRIP_S  #: from a question to its answer
         self.rate = 1.0  #: of its clock
         self.questions = 0
-        self.asked: list[tuple[str, Word]] = []  #: who asked, and what it was told
+        self.asked: list[tuple[str, ArbiterReply]] = []  #: who asked, and what it was told
         self.owner, self.until = "", 0.0
         self.links: dict[str, Link] = {}
 
@@ -156,13 +156,13 @@ class ArbiterWorld(World):
     def plan(self, name: str) -> Plan:
         return replace(super().plan(name), arbiter=self.use[name])
 
-    def arbiter_hand(self, machine: Machine) -> ArbiterHand:
+    def arbiter_hand(self, machine: Machine) -> ArbiterClient:
         use = self.use[machine.name]
         if use is ArbiterUse.NONE:
-            return ArbiterHand(None)
+            return ArbiterClient(None)
         link: Any = Link(self, machine)
         self.links[machine.name] = link
-        return ArbiterHand(link, use is ArbiterUse.REQUIRED)
+        return ArbiterClient(link, use is ArbiterUse.REQUIRED)
 
     def isolate(self, carriers: bool = True) -> None:
         """Cut everything between the two gateways: cables and LAN.

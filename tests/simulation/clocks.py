@@ -6,8 +6,8 @@ import time
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
-from flask_hsmx_cluster.agent.heartbeat import standing as standing_module
-from flask_hsmx_cluster.network import clock as clock_module
+from flask_hsmx_cluster.heartbeat import data_freshness
+from flask_hsmx_cluster.linux import clock
 
 #: What the wall clocks show when a world begins.
 WALL = datetime(2030, 1, 1, tzinfo=UTC)
@@ -58,11 +58,11 @@ class Clocks:
         return WALL.timestamp() + self._world.now + self.wall_offset_s
 
     def __enter__(self) -> None:
-        self._outer.append((clock_module.time, standing_module.datetime, time.time))
+        self._outer.append((clock.time, data_freshness.datetime, time.time))
         self.read()
-        clock_module.time = self._module  # type: ignore[assignment]
-        standing_module.datetime = self._datetime  # type: ignore[assignment, misc]
+        clock.time = self._module  # type: ignore[assignment]
+        data_freshness.datetime = self._datetime  # type: ignore[assignment, misc]
         time.time = self.wall_s
 
     def __exit__(self, *_error: object) -> None:
-        clock_module.time, standing_module.datetime, time.time = self._outer.pop()  # type: ignore[assignment, misc]
+        clock.time, data_freshness.datetime, time.time = self._outer.pop()  # type: ignore[assignment, misc]

@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.clerk import AGAIN_S
-from flask_hsmx_cluster.agent.heartbeat.standing import DataStanding
+from flask_hsmx_cluster.agent.store.background_writer import AGAIN_S
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 @dataclass
 class NodeStore:
-    """What survives. Each method is one write that is on disk when it returns; see ``agent/node_store.py``."""
+    """What survives. Each method is one write that is on disk when it returns; see ``agent/store/store.py``."""
 
     reserved: int = 0
-    known: DataStanding = field(default_factory=DataStanding)
+    known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
     full: bool = False  #: nothing can be written
 
@@ -37,10 +37,10 @@ class NodeStore:
     def reserved_term(self) -> int:
         return self.reserved
 
-    def standing(self) -> DataStanding:
+    def standing(self) -> DataFreshness:
         return self.known
 
-    def remember_standing(self, standing: DataStanding) -> None:
+    def remember_standing(self, standing: DataFreshness) -> None:
         self._write()
         self.known = copy.copy(standing)
 

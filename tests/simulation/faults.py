@@ -8,8 +8,8 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from flask_hsmx_cluster.decision import events
+from flask_hsmx_cluster.decision.graceful_restart import RESTART_LEAST_S
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Timing
-from flask_hsmx_cluster.decision.restart import RESTART_LEAST_S
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld

@@ -61,7 +61,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "are active, the one that served guests stays, whatever the terms.",
         (
             f"{_DEAD_LAN}::test_bounced_blind_passive_does_not_dethrone_the_server",
-            "unit/test_core.py::test_who_served_stays_whatever_the_term",
+            "unit/decision/test_core.py::test_who_served_stays_whatever_the_term",
             f"{_LAB}::test_blind_port_does_not_claim",
             f"{_CASES}::test_of_two_active_the_one_that_served_stays",
             f"{_CASES}::test_a_blind_port_is_believed_again_once_the_peer_was_seen_there",
@@ -134,7 +134,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             f"{_FAULTS}::test_gates_postpone_but_do_not_forbid",
             f"{_MORE}::test_a_closed_gate_opens_after_three_leases",
-            "unit/test_service.py::test_maintenance_survives_a_restart_and_expires",
+            "unit/agent/test_api.py::test_maintenance_survives_a_restart_and_expires",
             f"{_LAB}::test_maintenance_hands_over_and_keeps_off",
             f"{_CASES}::test_maintenance_postpones_a_claim_and_outlives_a_reboot",
         ),
@@ -146,8 +146,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Worse counts at once, better after 5 s. What both suffer from moves nothing. The passive answers with its "
         "present health before anything moves; after a move for health the next one waits 60 s, doubling.",
         (
-            "unit/test_core.py::test_health_gets_worse_at_once_and_better_after_a_while",
-            "unit/test_core.py::test_the_brake_doubles_and_an_operator_releases_it",
+            "unit/decision/test_core.py::test_health_gets_worse_at_once_and_better_after_a_while",
+            "unit/decision/test_core.py::test_the_brake_doubles_and_an_operator_releases_it",
             "simulation/test_services.py::test_a_check_that_fails_on_both_gateways_moves_nothing",
             f"{_MORE}::test_a_reference_that_is_dead_for_both_moves_nothing",
             f"{_MORE}::test_cables_that_flap_on_both_move_the_role_ever_more_rarely",
@@ -165,7 +165,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             "lab/test_network.py::test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else",
             "lab/test_shared_networks.py::test_a_frozen_agents_gateway_loses_them_and_keeps_its_own",
-            "unit/test_addresses.py::test_an_expiring_lease_takes_no_own_network_along",
+            "unit/linux/test_address_lease.py::test_an_expiring_lease_takes_no_own_network_along",
         ),
         ("kill_agent", "freeze_agent"),
         not_simulated="the simulator's kernel has neither own addresses nor routes that the end of a lease could "
@@ -192,8 +192,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "What has arrived is read before each renewal, and the clock after it: if more than a lease has passed, the "
         "address goes at once. A machine that stood still once is given more time for an hour.",
         (
-            "unit/test_core.py::test_a_renewal_that_resurrected_a_lapsed_address_is_taken_back",
-            "unit/test_core.py::test_a_lapsed_lease_is_never_renewed",
+            "unit/decision/test_core.py::test_a_renewal_that_resurrected_a_lapsed_address_is_taken_back",
+            "unit/decision/test_core.py::test_a_lapsed_lease_is_never_renewed",
             f"{_STALLS}::test_a_machine_that_stood_still_once_is_given_more_time",
             f"{_FAULTS}::test_frozen_agent_yields_when_thawed",
             f"{_LAB}::test_frozen_agent_yields_when_thawed",
@@ -209,8 +209,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "They are paced, virtual IPs first, and known neighbours are told by unicast, too. A virtual MAC per port "
         "makes them unnecessary. Questions on the wire stay below what ARP inspection allows, but where a hold ends.",
         (
-            "unit/test_announcer.py::test_virtual_ips_go_first_and_each_alias_once_before_any_twice",
-            "unit/test_probing.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
+            "unit/heartbeat/test_announcements.py::test_virtual_ips_go_first_and_each_alias_once_before_any_twice",
+            "unit/preflight/test_address_conflicts.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
             f"{_ASKING}::test_a_waiting_gateway_asks_seldom",
             f"{_ASKING}::test_a_hold_asks_seldom_but_around_the_end_of_a_lease",
             f"{_LAB}::test_known_neighbours_are_told_by_unicast_too",
@@ -261,7 +261,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_FAULTS}::test_terms_only_grow_and_are_unique",
             "simulation/test_changes.py::test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts",
             "simulation/test_changes.py::test_terms_grow_over_a_change_of_the_peer",
-            "unit/test_node_store.py::test_terms_never_go_back",
+            "unit/agent/test_node_store.py::test_terms_never_go_back",
             f"{_CASES}::test_a_crash_between_any_two_effects_of_a_claim_burns_its_term",
         ),
         ("reboot", "power_off", "store_full"),
@@ -272,8 +272,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A gateway's identity belongs to its machine: elsewhere it starts outside any cluster. Another machine that "
         "proves our own identity is an alarm; while it is heard, this gateway claims nothing.",
         (
-            "unit/test_service.py::test_a_cloned_disk_stays_out_with_an_alarm",
-            "unit/test_datagram.py::test_two_machines_with_one_identity_prove_each_other",
+            "unit/agent/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
+            "unit/heartbeat/test_datagram.py::test_two_machines_with_one_identity_prove_each_other",
             f"{_CLONES}::test_no_claim_while_a_clone_is_heard_and_one_after_it",
             f"{_CLONES}::test_a_clone_keeps_its_twin_from_the_tie_break",
             f"{_CLONES}::test_an_active_gateway_goes_on_although_it_has_a_clone",
@@ -306,7 +306,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "lab/test_network.py::test_port_settings_are_made",
             "lab/test_network.py::test_who_renews_need_not_hear_himself",
             "lab/test_network.py::test_an_ipv6_shared_address_is_usable_at_once",
-            "unit/test_addresses.py::test_a_renewal_has_the_few_and_each_alias_in_turn",
+            "unit/linux/test_address_lease.py::test_a_renewal_has_the_few_and_each_alias_in_turn",
         ),
         not_simulated="it is about what Linux answers and tells by itself; only a real kernel shows that",
         not_in_chaos="it is no fault that begins and ends, but how ports are set up",
@@ -360,10 +360,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A code lives for minutes, has 95 random bits, and wrong ones do not end it. Who listened learns nothing, not "
         "even with the code later.",
         (
-            "unit/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
-            "unit/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
-            "unit/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
-            "unit/test_forming.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
+            "unit/peer/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
+            "unit/peer/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
+            "unit/peer/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
+            "unit/peer/test_join.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
         ),
         not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
         not_in_chaos="its pair is formed before it begins, and stays one",
@@ -375,9 +375,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "takes is listed, checked again, and bounded.",
         (
             "web/test_peer.py::test_relayed_as_it_is",
-            "unit/test_control_server.py::test_every_verb_of_the_client_is_served_and_no_other",
-            "unit/test_control_server.py::test_strangers_are_refused",
-            "unit/test_control_server.py::test_rate_is_limited",
+            "unit/agent/test_control_server.py::test_every_verb_of_the_client_is_served_and_no_other",
+            "unit/agent/test_control_server.py::test_strangers_are_refused",
+            "unit/agent/test_control_server.py::test_rate_is_limited",
         ),
         ("kill_web", "freeze_web"),
         not_simulated="the simulator has no web app and no control socket",
@@ -414,8 +414,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "They are signed, numbered, bound to their port, and so many are read at a time. A recording is no sign of "
         "life.",
         (
-            "unit/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
-            "unit/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
+            "unit/heartbeat/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
+            "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
             f"{_LAB}::test_hostile_datagrams_change_nothing_and_cost_no_memory",
             f"{_LAB}::test_a_recording_is_no_sign_of_life",
             f"{_HOSTILE}::test_a_recording_of_an_earlier_reign_moves_nothing",

@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.agent.arbiter.hand import KEPT_LONGER_S
 from flask_hsmx_cluster.decision import bounds, events
 from flask_hsmx_cluster.decision.active import GRANTED_WORDS
 from flask_hsmx_cluster.decision.arbiter import ANSWER_MOST_S
-from flask_hsmx_cluster.decision.model import ArbiterUse, Motive, Role, Term, Timing
+from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
 from flask_hsmx_cluster.decision.passive import FORGEABLE
+from flask_hsmx_cluster.heartbeat.worker_clients import KEPT_LONGER_S
 
 from .arbiter import VAIN_S, ArbiterWorld
 from .faults import Fault, settle_s
@@ -363,7 +363,7 @@ class Checks:
                 self._free_at = max(self._free_at, world.now + most_s)
             hidden = self._silenced(machine) or self._left_behind(machine.peer)
             self._out_of_sight = unseen or parted or lately or told or hidden
-            if why == GRANTED_WORDS[Motive.PREFERRED]:
+            if why == GRANTED_WORDS[HandoverReason.PREFERRED]:
                 self._returns.add(effect.term)
                 self._returned_at = world.now
             self._took(machine, effect.term)
@@ -444,7 +444,9 @@ class Checks:
     def returning(self) -> bool:
         """Return whether a preferred gateway is getting the role back, or has just got it: that is nobody's fault."""
         cores = [machine.core for machine in self.world.machines.values() if machine.core is not None]
-        passes = (one.active.handover is not None and one.active.handover.motive is Motive.PREFERRED for one in cores)
+        passes = (
+            one.active.handover is not None and one.active.handover.motive is HandoverReason.PREFERRED for one in cores
+        )
         takes = (one.role is Role.ACTIVE and one.renewed_at is None for one in cores)
         return self.world.now < self._returned_at + RETURNED_S or any(passes) or any(takes)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.network.addresses import Refusal
-from flask_hsmx_cluster.network.netlink import KernelAddress
+from flask_hsmx_cluster.linux.address_lease import KernelRefusal
+from flask_hsmx_cluster.linux.netlink import KernelAddress
 
 from .routes import DEVICE, brings_route, on_port
 
@@ -23,7 +23,7 @@ class SimulatedLease:
         self.addresses = self.networks = [on_port(address, machine.own_address)]
         self.routes = ()
         self.brings_route = brings_route(self.addresses[0])
-        self.refused: dict[tuple[int, str], Refusal] = {}
+        self.refused: dict[tuple[int, str], KernelRefusal] = {}
         self._held = False
 
     def hold(self) -> None:
@@ -53,7 +53,7 @@ class SimulatedLease:
             machine.trap()
         times = max((refusal.times for refusal in self.refused.values()), default=0) + 1
         refused = machine.refuses or machine.refuses_one
-        self.refused = dict.fromkeys(self.keys, Refusal("Permission denied", times)) if refused else {}
+        self.refused = dict.fromkeys(self.keys, KernelRefusal("Permission denied", times)) if refused else {}
         if machine.refuses:
             raise NetworkError("Permission denied")
         machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route

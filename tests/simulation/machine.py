@@ -11,23 +11,24 @@ from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.arbiter.hand import ArbiterHand
-from flask_hsmx_cluster.agent.heartbeat.announcer import Announcer
-from flask_hsmx_cluster.agent.heartbeat.database_hand import DatabaseHand
-from flask_hsmx_cluster.agent.heartbeat.datagram import Codec
-from flask_hsmx_cluster.agent.heartbeat.reign import Reign
-from flask_hsmx_cluster.agent.heartbeat.services_hand import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesHand
-from flask_hsmx_cluster.agent.heartbeat.session import Session, WatchedPort
-from flask_hsmx_cluster.agent.heartbeat.standing import StandingKeeper
-from flask_hsmx_cluster.agent.heartbeat.start import start_of, stock_terms
-from flask_hsmx_cluster.agent.heartbeat.status import degraded_since
-from flask_hsmx_cluster.agent.heartbeat.turn import take_turn
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Role, Term
-from flask_hsmx_cluster.network.messages import RTM_DELADDR, RTM_NEWADDR
-from flask_hsmx_cluster.network.netlink import KernelAddress
-from flask_hsmx_cluster.network.wire import Frame
+from flask_hsmx_cluster.heartbeat.announcements import Announcer
+from flask_hsmx_cluster.heartbeat.data_freshness import FreshnessTracker
+from flask_hsmx_cluster.heartbeat.datagram import Codec
+from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime, WatchedPort, take_turn
+from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, start_of, stock_terms
+from flask_hsmx_cluster.heartbeat.status import degraded_since
+from flask_hsmx_cluster.heartbeat.worker_clients import (
+    BEFORE_ACTIVE,
+    BEFORE_PASSIVE,
+    ArbiterClient,
+    DatabaseClient,
+    ServicesClient,
+)
+from flask_hsmx_cluster.linux.netlink import RTM_DELADDR, RTM_NEWADDR, KernelAddress
+from flask_hsmx_cluster.linux.packet_socket import Frame
 
 from .clocks import Clocks
 from .database import Database
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     from .world import World
 
 #: The simulator also judges earlier versions of the package, which send no pings.
-PINGS = find_spec("flask_hsmx_cluster.agent.heartbeat.pinger") is not None
+PINGS = find_spec("flask_hsmx_cluster.heartbeat.reachability") is not None
 if PINGS:
     from .pings import Pings
 
@@ -62,7 +63,7 @@ class Crash(BaseException):
     """The agent ends here and now, between two effects. No ``except Exception`` stops it."""
 
 
-class SimulatedSession(Session):
+class SimulatedSession(NodeRuntime):
     """The shipped session, with an ear at its effects."""
 
     machine: Machine
@@ -83,13 +84,13 @@ class SimulatedSession(Session):
 
 
 class SimulatedReignMemory:
-    """What outlives the agent, but not the machine; see ``agent/heartbeat/reign.py``."""
+    """What outlives the agent, but not the machine; see ``heartbeat/startup.py``."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._reign: Reign | None = None
+        self._reign: ActiveTerm | None = None
 
-    def remember(self, reign: Reign | None) -> None:
+    def remember(self, reign: ActiveTerm | None) -> None:
         if self._machine.trap is not None:
             self._machine.trap()
         self._reign = reign
@@ -97,7 +98,7 @@ class SimulatedReignMemory:
     def forget(self) -> None:
         self.remember(None)
 
-    def recall(self, node: str, cluster: str) -> Reign | None:
+    def recall(self, node: str, cluster: str) -> ActiveTerm | None:
         reign = self._reign
         return reign if reign is not None and (reign.node, reign.cluster) == (node, cluster) else None
 
@@ -129,7 +130,7 @@ class Machine:
         self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
         self.clerk = SimulatedClerk(self)
         self.reigns = SimulatedReignMemory(self)
-        self.keeper = StandingKeeper(self.clerk)  # type: ignore[arg-type]
+        self.keeper = FreshnessTracker(self.clerk)  # type: ignore[arg-type]
         self.database = Database(self)
         self.followers = Followers(self)
         self.session: SimulatedSession | None = None
@@ -219,9 +220,9 @@ class Machine:
         world, old = self.world, self.session
         if old is not None:
             return {"database": old.database, "services": old.services, "arbiter": old.arbiter}
-        services: Any = ServicesHand(self.followers if world.services else None, lambda *_words: None)  # type: ignore[arg-type]
+        services: Any = ServicesClient(self.followers if world.services else None, lambda *_words: None)  # type: ignore[arg-type]
         services.follow, services.awaited = world.services, (BEFORE_ACTIVE, BEFORE_PASSIVE)
-        database = DatabaseHand(self.database, world.synchronous)  # type: ignore[arg-type]
+        database = DatabaseClient(self.database, world.synchronous)  # type: ignore[arg-type]
         return {"database": database, "services": services, "arbiter": world.arbiter_hand(self)}
 
     def end_agent(self) -> None:
@@ -523,7 +524,7 @@ class Machine:
     def _read_arbiter(self) -> None:
         self._take(self.session.arbiter if self.session else None)
 
-    def _take(self, hand: DatabaseHand | ServicesHand | ArbiterHand | None) -> None:
+    def _take(self, hand: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
         for event in (hand.receive() or ()) if hand else ():
             if self.session:
                 self.session.tell(event)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Kind, Motive, Phase, Role
+from flask_hsmx_cluster.decision.model import HandoverReason, MessageType, Phase, Role
 
 from .disk import NodeStore
 from .world import ADDRESS, World
@@ -24,7 +24,7 @@ def fail_over(world: World, _fault: Fault) -> None:
     """Ask whoever is active."""
     for machine in world.machines.values():
         if machine.core is not None and machine.core.role is Role.ACTIVE and not machine.frozen:
-            machine.tell(events.FailoverRequested(Motive.REQUEST))
+            machine.tell(events.FailoverRequested(HandoverReason.REQUEST))
             return
 
 
@@ -58,7 +58,7 @@ def begin_maintenance(world: World, fault: Fault) -> None:
         return
     if core.role is Role.ACTIVE:
         before, machine.ends_maintenance_at = len(machine.handovers), world.now + fault.lasts
-        machine.tell(events.FailoverRequested(Motive.MAINTENANCE))
+        machine.tell(events.FailoverRequested(HandoverReason.MAINTENANCE))
         world.at(1.0, _maintained_after, world, fault, before)
     else:
         _maintain(world, fault.who, True)
@@ -116,7 +116,7 @@ def stop_agent(world: World, fault: Fault) -> None:
         return
     session, machine.stopping = machine.session, True
     if session.core.role is Role.ACTIVE:
-        machine.tell(events.FailoverRequested(Motive.STOP))
+        machine.tell(events.FailoverRequested(HandoverReason.STOP))
     _goodbye(world, fault.who, session, world.now + STOP_WAITS_S)
 
 
@@ -129,7 +129,7 @@ def _goodbye(world: World, who: str, session: object, until: float) -> None:
         world.at(0.01, _goodbye, world, who, session, until)
         return
     if not machine.standing_still and not machine.paused and not machine.frozen:
-        machine.perform([events.Send(Kind.BYE)])
+        machine.perform([events.Send(MessageType.BYE)])
     machine.stopping = False
     world.kill(who)
 

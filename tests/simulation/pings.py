@@ -5,10 +5,9 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING
 
-from flask_hsmx_cluster.agent.heartbeat.pinger import Pinger
-from flask_hsmx_cluster.agent.heartbeat.reachability import Reachability
-from flask_hsmx_cluster.agent.heartbeat.session import Session
-from flask_hsmx_cluster.network.echo import Question
+from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
+from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.linux.ping import Question
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -22,7 +21,7 @@ class Pings:
         self._answers: set[bytes] = set()
         self.reachability = Reachability(Pinger(lambda: self))  # type: ignore[arg-type, return-value]
 
-    def tick(self, session: Session, now: float) -> None:
+    def tick(self, session: NodeRuntime, now: float) -> None:
         if now >= session.reconciler.due_at:
             session.reconcile()
         self.reachability.tick(session)

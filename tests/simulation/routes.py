@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from functools import cache
 from ipaddress import ip_interface, ip_network
 
-from flask_hsmx_cluster.network.addresses import AddressLease, SharedAddress, placed
-from flask_hsmx_cluster.network.messages import RTM_NEWADDR, RTM_NEWROUTE
-from flask_hsmx_cluster.network.netlink import attributes
-from flask_hsmx_cluster.network.ports import HeldAddress, Port
+from flask_hsmx_cluster.linux.address_lease import AddressLease, SharedAddress, placed
+from flask_hsmx_cluster.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
+from flask_hsmx_cluster.linux.ports import HeldAddress, Port
 
 DEVICE = 1
 GUESTS = ip_network("10.0.0.0/24")

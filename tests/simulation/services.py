@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.heartbeat.services_hand import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
+from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
 
 if TYPE_CHECKING:
     from .machine import Machine

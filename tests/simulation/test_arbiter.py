@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events, judge
+from flask_hsmx_cluster.decision import events, tables
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import ArbiterUse, Kind, Role, Timing, Word
+from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
 
 from .arbiter import ArbiterWorld
 from .world import ALL_PATHS, TIMING, World, active
@@ -30,10 +30,10 @@ def formed(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = 
 
 
 def test_the_table_covers_every_case() -> None:
-    for word in Word:
+    for word in ArbiterReply:
         for required in (False, True):
-            may = word is Word.GRANTED or (word is Word.SILENT and not required)
-            assert judge.may_serve_alone(word, required) is may
+            may = word is ArbiterReply.GRANTED or (word is ArbiterReply.SILENT and not required)
+            assert tables.may_serve_alone(word, required) is may
 
 
 @pytest.mark.parametrize("use", USES)
@@ -43,7 +43,7 @@ def test_two_that_hear_each_other_never_ask(use: ArbiterUse) -> None:
     world.cut = frozenset({"sync", "backup"})
     world.run(5)
     world.cut = frozenset()
-    world._tell(world.machines["a"], events.FailoverRequested(events.Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(events.HandoverReason.REQUEST))
     world.run(20)
     assert active(world) == ["b"]
     assert world.questions == 0
@@ -59,8 +59,8 @@ def test_cut_off_from_each_other_the_one_that_served_goes_on_alone(use: ArbiterU
     world.run(30)
     assert active(world) == ["a"]
     assert world.both == 0 == world.none_longest
-    assert ("b", Word.DENIED) in world.asked
-    assert ("b", Word.GRANTED) not in world.asked
+    assert ("b", ArbiterReply.DENIED) in world.asked
+    assert ("b", ArbiterReply.GRANTED) not in world.asked
     world.heal()
     world.run(10)
     assert active(world) == ["a"]
@@ -213,7 +213,7 @@ def test_what_was_granted_is_given_back_when_the_other_one_is_heard_again() -> N
     world.delay_s = 0.05
     world.isolate(carriers=False)
     world.reaches["a"] = False
-    while ("b", Word.GRANTED) not in world.asked:
+    while ("b", ArbiterReply.GRANTED) not in world.asked:
         world.run(0.001)
     world.heal()  # its answer is on the way
     world.reaches["a"] = True
@@ -230,7 +230,7 @@ def test_an_answer_of_an_earlier_doubt_counts_for_nothing() -> None:
     world = formed(ASKED)
     core = world.machines["b"].core
     assert core is not None
-    world._tell(world.machines["b"], events.ArbiterAnswered(0, Word.GRANTED, world.now))
+    world._tell(world.machines["b"], events.ArbiterAnswered(0, ArbiterReply.GRANTED, world.now))
     assert core.arbiter.verdict() is None
     assert core.role is Role.PASSIVE
 
@@ -423,4 +423,4 @@ def test_heartbeats_say_how_it_is_used() -> None:
         world.form()
         peer = world.machines["a"].core.peer  # type: ignore[union-attr]
         assert peer is not None
-        assert (peer.kind, peer.arbiter) == (Kind.BEAT, use)
+        assert (peer.kind, peer.arbiter) == (MessageType.BEAT, use)

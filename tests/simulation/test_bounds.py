@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.bounds import Fault, Site, bound
-from flask_hsmx_cluster.decision.model import ArbiterUse, Cause, CauseKind, Motive, Timing
+from flask_hsmx_cluster.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
 
 from .arbiter import ArbiterWorld
 from .test_hard_cases_more import deafen
@@ -61,7 +61,7 @@ def thaw_too_late(world: World) -> None:
 
 
 def ask(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
 
 
 def kill_the_database(world: World) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Kind, Motive, Path, Role, Timing
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, MessageType, Path, Role, Timing
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
@@ -112,7 +112,7 @@ def test_a_former_peer_leaves_nothing_behind(world: World) -> None:
 
 def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
     core = core_of(world, "a")
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     former = core_of(world, "b").term.counter
     assert active(world) == ["b"]
@@ -139,11 +139,11 @@ def test_a_gateway_whose_kernel_refuses_the_address_does_not_keep_the_other_from
     world = World(seed)
     world.form()
     for _ in range(2):
-        world._tell(world.machines[active(world)[0]], events.FailoverRequested(Motive.REQUEST))
+        world._tell(world.machines[active(world)[0]], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(1.5)
     assert active(world) == ["a"]
     world.machines["b"].refuses = True
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.forget_figures()
     world.run(5)
     assert active(world) == ["a"] and world.holders() == ["a"], world.log[-10:]
@@ -239,7 +239,7 @@ def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: i
     world.machines["a"].refuses = False
     reigns = len(world.reigns)
     world.forget_figures()
-    world.fail_over("b", Motive.STOP)
+    world.fail_over("b", HandoverReason.STOP)
     world.run(5)
     assert active(world) == ["a"] and len(world.reigns) == reigns + 1, world.log[-5:]
     assert world.none_longest < 0.1 and world.both == 0
@@ -266,12 +266,12 @@ def test_a_hand_over_that_is_cut_short_is_told(world: World, how: str) -> None:
     machine = world.machines["a"]
     core = core_of(world, "a")
     world.cut = ALL_PATHS
-    world._tell(machine, events.FailoverRequested(Motive.REQUEST))
+    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     assert core.active.handover is not None
     if how == "late":
         world._do(machine, core.ran_late(1.5, world.now + 0.001))
     else:
-        beat = replace(core_of(world, "b").beat(Kind.BEAT), role=Role.ACTIVE, served=True)
+        beat = replace(core_of(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
         core.served_since = world.now + 60
         world._tell(machine, events.Heard("sync", beat))
     assert core.active.handover is None
@@ -285,11 +285,11 @@ def test_the_role_is_granted_only_after_the_addresses_are_released(world: World)
     def look(sender: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Release):
             done.append(f"{sender.name} releases")
-        elif isinstance(effect, events.Send) and effect.kind is Kind.GRANT:
+        elif isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             done.append(f"{sender.name} grants")
 
     world.observers.append(look)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
     assert active(world) == ["b"] and done[:2] == ["a releases", "a grants"], done
 
@@ -298,11 +298,11 @@ def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(wor
     """B says that it is ready and stands still; A, hearing nothing, takes the role back; then B reads its mail."""
 
     def freeze(sender: Machine, effect: events.Effect) -> None:
-        if isinstance(effect, events.Send) and effect.kind is Kind.GRANT:
+        if isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             world.freeze("b")
 
     world.observers.append(freeze)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.05)
     world.observers.clear()
     assert world.machines["b"].frozen and not world.holders()

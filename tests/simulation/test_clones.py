@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import CLONE_HEARD_S
-from flask_hsmx_cluster.decision.model import Motive
+from flask_hsmx_cluster.decision.model import HandoverReason
 
 from .world import World, active
 
@@ -68,6 +68,6 @@ def test_an_active_gateway_goes_on_although_it_has_a_clone(world: World) -> None
 
 def test_the_role_is_not_handed_to_a_gateway_that_has_a_clone(world: World) -> None:
     hear_clone(world, "b", 0.4)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"] and not world.machines["a"].handovers[-1].ok, world.log

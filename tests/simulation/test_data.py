@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Motive, Timing
+from flask_hsmx_cluster.decision.model import HandoverReason, Timing
 
 from .world import ALL_PATHS, World, active
 
@@ -66,7 +66,7 @@ def test_guests_come_first(world: World, how: str) -> None:
 
 
 def test_a_hand_over_refuses_writes_first(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.2)
     assert active(world) == ["b"] and world.holders() == ["b"] and writable(world) == ["b"]
     assert world.machines["a"].database.log[-2:] == ["YieldData", "DemoteData"]
@@ -78,19 +78,19 @@ def test_what_is_being_given_up_is_not_renewed(world: World) -> None:
     world.machines["a"].database.delay_s = 0.19
     for part in range(10):  # of the time between two renewals
         world.run(0.05 * part)
-        world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+        world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(0.15)
         assert writable(world) == [] and world.holders() == ["a"]
         world.run(0.2)
         assert writable(world) == ["b"]
         follow(world, 1.2)
-        world._tell(world.machines["b"], events.FailoverRequested(Motive.REQUEST))
+        world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(1.2)
 
 
 def test_an_unconfirmed_write_keeps_an_operators_hand_over_from_happening(world: World) -> None:
     world.machines["a"].database.confirms = False
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["a"] and writable(world) == ["a"], "the data is its own again"
     assert not world.machines["a"].handovers[-1].ok and world.none_longest == 0
@@ -98,7 +98,7 @@ def test_an_unconfirmed_write_keeps_an_operators_hand_over_from_happening(world:
 
 def test_a_stopping_gateway_hands_over_whatever_its_database_says(world: World) -> None:
     world.machines["a"].database.silent = True
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.STOP))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.STOP))
     world.run(0.5)
     assert active(world) == ["b"] and world.both == 0, world.log
 
@@ -191,7 +191,7 @@ def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) 
     core = machine.core
     assert core is not None
     machine.database.deaf = True
-    world._tell(machine, events.FailoverRequested(Motive.REQUEST))
+    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     while not core.data.yielding:
         world.run(0.001)
     core.ran_late(0.3, world.now)
@@ -276,7 +276,7 @@ def test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_add
             case 1 if not machine.powered:
                 world.power_on(name)
             case 2 if machine.core is not None:
-                world._tell(machine, events.FailoverRequested(Motive.REQUEST))
+                world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
             case 3:
                 machine.database.silent = not machine.database.silent
             case _:
@@ -289,6 +289,6 @@ def test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_add
         world.set_carrier(name, "lan0", True)
     follow(world, 12)
     (one,) = active(world)
-    world._tell(world.machines[one], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines[one], events.FailoverRequested(HandoverReason.REQUEST))
     follow(world, 3)
     assert writable(world) == active(world) == [world.other(one).name], world.log[-8:]

@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Beat, Kind, Motive, Timing
+from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, Timing
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
 
 
-def beat_of(world: World, name: str) -> Beat:
+def beat_of(world: World, name: str) -> Heartbeat:
     core = world.machines[name].core
     assert core is not None
-    return core.beat(Kind.BEAT)
+    return core.beat(MessageType.BEAT)
 
 
 def test_power_off_moves_the_address(world: World) -> None:
@@ -43,7 +43,7 @@ def test_returning_gateway_does_not_fail_back(world: World) -> None:
 
 def test_operators_failover_is_quick_and_never_double(world: World) -> None:
     machine = world.machines["a"]
-    world._tell(machine, events.FailoverRequested(Motive.REQUEST))
+    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
     assert active(world) == ["b"] and world.holders() == ["b"], world.log
     assert machine.handovers[-1].ok
@@ -56,7 +56,7 @@ def test_a_late_message_of_another_path_does_not_look_like_two_actives(seed: int
     world.form()
     for _ in range(6):
         name = active(world)[0]
-        world._tell(world.machines[name], events.FailoverRequested(Motive.REQUEST))
+        world._tell(world.machines[name], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(0.4)
         assert active(world) == [world.other(name).name], world.log
     assert not any("both gateways were active" in line.lower() for line in world.log), world.log
@@ -65,7 +65,7 @@ def test_a_late_message_of_another_path_does_not_look_like_two_actives(seed: int
 def test_failover_is_refused_without_a_peer(world: World) -> None:
     world.power_off("b")
     world.run(2)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     assert not world.machines["a"].handovers[-1].ok
     assert active(world) == ["a"]
 
@@ -149,7 +149,7 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
     def spread(name: str) -> bool:
         core = world.machines[name].core
         assert core is not None
-        return core.beat(Kind.BEAT).spread
+        return core.beat(MessageType.BEAT).spread
 
     def losses(name: str) -> list[float]:
         core = world.machines[name].core
@@ -165,7 +165,7 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
     world.cut = set()
     world.run(1.5)
     assert spread("a") and spread("b")
-    world._tell(world.machines["a"], events.Heard("sync", replace(beat_of(world, "b"), kind=Kind.PROBE)))
+    world._tell(world.machines["a"], events.Heard("sync", replace(beat_of(world, "b"), kind=MessageType.PROBE)))
     assert not spread("a")
     world.run(15)
     world.loss = 0.2
@@ -178,7 +178,7 @@ def test_the_two_send_their_heartbeats_together(world: World) -> None:
     sent: list[tuple[float, str]] = []
 
     def note(sender: Machine, effect: events.Effect) -> None:
-        if isinstance(effect, events.Send) and effect.kind is Kind.BEAT:
+        if isinstance(effect, events.Send) and effect.kind is MessageType.BEAT:
             sent.append((world.now, sender.name))
 
     world.observers.append(note)
@@ -296,7 +296,7 @@ def test_one_second_heartbeats() -> None:
 def test_a_gateway_in_maintenance_is_not_handed_the_role(world: World) -> None:
     world._tell(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.3)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["a"]
     assert "maintenance" in world.machines["a"].handovers[-1].text

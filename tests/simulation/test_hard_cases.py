@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Motive, Phase
-from flask_hsmx_cluster.network.wire import AddressClaim
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Phase
+from flask_hsmx_cluster.linux.packet_socket import AddressClaim
 
 from .kernel import latest_s
 from .machine import MACS, Machine
@@ -305,7 +305,7 @@ def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World,
         world.run(6)
         for name in active(world):
             if name == "b":
-                world.fail_over("b", Motive.REQUEST)
+                world.fail_over("b", HandoverReason.REQUEST)
                 world.run(2)
     assert len(active(world)) == 1 and world.serving() == active(world), world.log[-8:]
     assert len(set(world.reigns)) == len(world.reigns) and world.both <= 0.05

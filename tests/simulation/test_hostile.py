@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.datagram import Codec, Refusal, path_tag
-from flask_hsmx_cluster.decision.model import Beat, Kind, Role, Term
+from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Role, Term
+from flask_hsmx_cluster.heartbeat.datagram import Codec, DropReason, path_tag
 
 from .wires import SOCKET_HOLDS
 from .world import ALL_PATHS, PATHS, World, active
@@ -66,8 +66,12 @@ def forged(world: World, recording: Recording) -> list[Shot]:
             b"simulate", bytes.fromhex(sender * 32), bytes.fromhex(victim * 32), {1: b"\7" * 32}, 1, world.draw(),
             SimpleNamespace(draw=world.draw),  # type: ignore[arg-type]
         )  # fmt: skip
-        for role, kind in ((Role.ACTIVE, Kind.BEAT), (Role.PASSIVE, Kind.GRANT), (Role.PASSIVE, Kind.BYE)):
-            beat = Beat(kind, role, Term(2**40, sender * 32), served=True)
+        for role, kind in (
+            (Role.ACTIVE, MessageType.BEAT),
+            (Role.PASSIVE, MessageType.GRANT),
+            (Role.PASSIVE, MessageType.BYE),
+        ):
+            beat = Heartbeat(kind, role, Term(2**40, sender * 32), served=True)
             shots += [(path.name, victim, strange.encode(beat, path_tag(path.kind), world.now)) for path in PATHS]
     return shots
 
@@ -118,7 +122,7 @@ def test_a_recording_of_an_earlier_reign_moves_nothing(world: World) -> None:
     assert active(world) == ["a"]
     world.forget_figures()
     refused = refused_without_a_move(world, shots)
-    assert refused[Refusal.REPLAY.value] > 1000 and refused[Refusal.STRANGER.value] > 1000
+    assert refused[DropReason.REPLAY.value] > 1000 and refused[DropReason.STRANGER.value] > 1000
 
 
 @pytest.mark.parametrize("paths", [OF_GUESTS, ALL_PATHS], ids=["guests", "all"])
@@ -138,7 +142,7 @@ def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
     fire(world, shots, 10)
     world.run(10)
     assert len(active(world)) == 1 and world.holders() == active(world) and world.both == 0, world.log
-    assert counters(world)[Refusal.UNPROVEN.value] > 100
+    assert counters(world)[DropReason.UNPROVEN.value] > 100
     reigns = list(world.reigns)
     world.run(5)
     assert world.reigns == reigns and world.both == 0
@@ -190,7 +194,7 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
 def test_forged_datagrams_move_nothing(world: World) -> None:
     shots = forged(world, record(world, 0.5))
     refused = refused_without_a_move(world, shots)
-    assert refused[Refusal.BAD_SIGNATURE.value] > 1000 and refused[Refusal.MALFORMED.value] > 1000
+    assert refused[DropReason.BAD_SIGNATURE.value] > 1000 and refused[DropReason.MALFORMED.value] > 1000
 
 
 def test_a_flood_over_the_guests_network_moves_nothing(world: World) -> None:

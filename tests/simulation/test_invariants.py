@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.decision import bounds, events
 from flask_hsmx_cluster.decision.active import Active
-from flask_hsmx_cluster.decision.model import ArbiterUse, Motive, Term, Timing
+from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Term, Timing
 
 from . import invariants
 from .arbiter import ArbiterWorld
@@ -105,7 +105,7 @@ def single_fault(world: World, checks: Checks) -> None:
 
 def moved_for_nothing(world: World, checks: Checks) -> None:
     before = checks.moves()
-    world.fail_over("a", Motive.STOP)
+    world.fail_over("a", HandoverReason.STOP)
     world.run(1)
     checks.at_passive(Fault(0, "kill", "b"), "a", checks.moves() - before)
 
@@ -347,8 +347,8 @@ def test_what_a_core_raises_is_a_violation_and_shrinks(monkeypatch: pytest.Monke
     """Many hours go on, and name the seed."""
     hand_over = Active.begin_handover
 
-    def raises(active: Active, motive: Motive) -> None:
-        if motive is Motive.REQUEST:
+    def raises(active: Active, motive: HandoverReason) -> None:
+        if motive is HandoverReason.REQUEST:
             raise KeyError("a defect of the core")
         hand_over(active, motive)
 

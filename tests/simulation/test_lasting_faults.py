@@ -9,9 +9,9 @@ import pytest
 
 from flask_hsmx_cluster.decision.bounds import Fault as Stated
 from flask_hsmx_cluster.decision.bounds import Site, bound
+from flask_hsmx_cluster.decision.evidence import LEARNED_S
 from flask_hsmx_cluster.decision.health import MOVE_WAIT_S
 from flask_hsmx_cluster.decision.model import NEVER, Timing
-from flask_hsmx_cluster.decision.neighbours import LEARNED_S
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
 from .repeats import thorough_after

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import bounds, events
+from flask_hsmx_cluster.decision.graceful_restart import RESTART_MOST_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
-from flask_hsmx_cluster.decision.restart import RESTART_MOST_S
 
 from .kernel import latest_s
 from .test_arbiter import formed

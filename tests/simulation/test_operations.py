@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.agent.heartbeat.session import REFERENCE_FRESH_S
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.active import ASKED_APART_S
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Motive
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason
 from flask_hsmx_cluster.decision.passive import GATE_LEASES
+from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S
 
 from .world import ALL_PATHS, World, active
 
@@ -34,7 +34,7 @@ def unreached(world: World, *names: str) -> None:
 
 
 def test_maintenance_of_the_active_begins_with_a_hand_over_that_the_other_one_confirms(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.MAINTENANCE))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(0.3)
     assert active(world) == ["b"] and world.machines["a"].handovers[-1].ok
     world._tell(world.machines["a"], events.MaintenanceSet(True))
@@ -51,7 +51,7 @@ def test_maintenance_of_the_active_does_not_begin_without_that(world: World, why
     else:
         world.power_off("b")
     world.run(2)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.MAINTENANCE))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(1)
     assert not world.machines["a"].handovers[-1].ok and active(world) == ["a"] and world.none_longest == 0, world.log
 

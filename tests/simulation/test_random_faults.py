@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Motive
+from flask_hsmx_cluster.decision.model import HandoverReason
 
 from .repeats import thorough_after
 from .world import World, active
@@ -41,7 +41,7 @@ def break_something(world: World) -> None:
             world.set_carrier(name, "lan0", not machine.carrier["lan0"])
         case _:
             if machine.core is not None and not machine.frozen:
-                world._tell(machine, events.FailoverRequested(Motive.REQUEST))
+                world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
 
 
 def heal(world: World) -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import MOST_TERM, Cause, CauseKind, Kind, Motive, Phase, Term
-from flask_hsmx_cluster.decision.restart import RESTART_LEAST_S
+from flask_hsmx_cluster.decision.graceful_restart import RESTART_LEAST_S
+from flask_hsmx_cluster.decision.model import MOST_TERM, Cause, CauseKind, HandoverReason, MessageType, Phase, Term
 
 from .world import ALL_PATHS, Machine, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
@@ -199,7 +199,7 @@ def test_every_goodbye_is_lost(seed: int) -> None:
     world = formed(seed)
 
     def cut(_machine: Machine, effect: events.Effect) -> None:
-        if isinstance(effect, events.Send) and effect.kind is Kind.BYE:
+        if isinstance(effect, events.Send) and effect.kind is MessageType.BYE:
             world.cut = ALL_PATHS
 
     world.observers.append(cut)
@@ -293,7 +293,7 @@ def test_an_old_answer_does_not_stand_for_another_question() -> None:
     core = world.core("a")
     world._tell(world.machines["a"], events.RestartRequested(RESTART_S))
     core.active.end_handover(False, "a test")
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.02, world.log
 
@@ -304,7 +304,7 @@ def test_an_old_answer_does_not_stand_for_another_question() -> None:
 def test_a_gateway_without_a_number_for_a_reign_stays_passive_and_says_so() -> None:
     world = formed()
     world.core("b").terms.watch(Term(MOST_TERM, "b"))
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"] and not world.machines["a"].handovers[-1].ok
     world.power_off("a")
@@ -318,10 +318,10 @@ def test_a_gateway_without_a_number_for_a_reign_stays_passive_and_says_so() -> N
 def test_the_last_number_is_used_and_nothing_wraps() -> None:
     world = formed()
     world.core("b").terms.watch(Term(MOST_TERM - 1, "b"))
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"] and world.core("b").term.counter == MOST_TERM
-    world._tell(world.machines["b"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"], "A has seen the last one"
     assert max(machine.clerk.ledger.reserved for machine in world.machines.values()) <= MOST_TERM
@@ -502,7 +502,7 @@ def test_never_while_something_else_speaks_against_it() -> None:
 def test_an_operator_who_asked_for_the_other_gateway_keeps_it() -> None:
     world = preferring()
     assert returned_after(world, 20)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     assert returned_after(world, 20) is None or active(world) == ["b"]
     assert active(world) == ["b"] and "operator" in world.core("b").preference.why_not(), world.log
     world.restart("b", 1.0)
@@ -513,7 +513,7 @@ def test_an_operator_who_asked_for_the_other_gateway_keeps_it() -> None:
 def test_a_real_failure_ends_what_the_operator_asked_for() -> None:
     world = preferring()
     assert returned_after(world, 20)
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert world.core("b").preference.asked
     check = Cause(CauseKind.SERVICE)

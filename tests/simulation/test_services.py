@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Motive, Role
-from flask_hsmx_cluster.decision.services import SERVICES_MOST_S
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
+from flask_hsmx_cluster.decision.takeover import SERVICES_MOST_S
 
 from .services import SILENT_LEASES
 from .test_random_faults import BOTH_MOST_S, break_something, heal
@@ -24,7 +24,7 @@ def formed(data: bool = False) -> World:
 
 
 def request(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(Motive.REQUEST))
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
 
 
 def kinds(world: World, name: str) -> list[str]:
@@ -117,13 +117,13 @@ def test_the_role_is_not_passed_on_before_the_addresses_are_there() -> None:
     while active(world) != ["b"]:
         world.run(0.001)
     world.run(0.2)
-    world._tell(b, events.FailoverRequested(Motive.REQUEST))
+    world._tell(b, events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.1)
     world._tell(world.machines["a"], events.MaintenanceSet(True))
     world.run(5)
     assert world.holders() == ["b"] and not b.handovers[-1].ok
     world._tell(world.machines["a"], events.MaintenanceSet(False))
-    world._tell(b, events.FailoverRequested(Motive.REQUEST))
+    world._tell(b, events.FailoverRequested(HandoverReason.REQUEST))
     b.followers.hang = False
     world.run(1)
     assert world.holders() == ["a"] and world.services_twice == 0

@@ -124,7 +124,7 @@ def test_hours_of_another_source_do_not_count(tmp_path: Path, monkeypatch: pytes
     read: list[str] = []
     monkeypatch.setattr(Path, "read_bytes", lambda path: read.append(path.name) or b"")
     assert digest.__wrapped__() != digest()
-    assert {"core.py", "session.py", "machine.py", "run.py"} <= set(read) and "test_simulator.py" not in read
+    assert {"core.py", "runtime.py", "machine.py", "run.py"} <= set(read) and "test_simulator.py" not in read
 
 
 @pytest.mark.parametrize("arbiter", ["none", "either"])

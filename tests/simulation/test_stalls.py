@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Motive
+from flask_hsmx_cluster.decision.model import HandoverReason
 
 from .world import World, active
 
@@ -19,7 +19,7 @@ def test_a_machine_that_stood_still_once_is_given_more_time(world: World) -> Non
     core = world.machines["b"].core
     assert core is not None and 0.25 < core.stalls.longest_s < 0.5, world.log
     if active(world) == ["b"]:
-        world._tell(world.machines["b"], events.FailoverRequested(Motive.REQUEST))
+        world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(2)
     world.pause("a", 0.3)
     world.run(2)

@@ -14,11 +14,11 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Any
 
-from flask_hsmx_cluster.agent.arbiter.hand import ArbiterHand
-from flask_hsmx_cluster.agent.heartbeat.datagram import path_tag
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Motive, Path, Plan, Role, Term, Timing
-from flask_hsmx_cluster.network.wire import AddressClaim
+from flask_hsmx_cluster.decision.model import HandoverReason, Path, Plan, Role, Term, Timing
+from flask_hsmx_cluster.heartbeat.datagram import path_tag
+from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
+from flask_hsmx_cluster.linux.packet_socket import AddressClaim
 
 from .database import Replication
 from .lan import Lan
@@ -138,9 +138,9 @@ class World:
             machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name]
         )
 
-    def arbiter_hand(self, _machine: Machine) -> ArbiterHand:
+    def arbiter_hand(self, _machine: Machine) -> ArbiterClient:
         """Return a new agent's hand on the arbiter: there is none."""
-        return ArbiterHand(None)
+        return ArbiterClient(None)
 
     def draw(self) -> bytes:
         return self.dice.randbytes(8)
@@ -241,7 +241,7 @@ class World:
         """Let a gateway see somebody else use the virtual IP."""
         self.at(0.0, self.machines[name].sees, AddressClaim(mac, ADDRESS))
 
-    def fail_over(self, name: str, motive: Motive = Motive.REQUEST) -> None:
+    def fail_over(self, name: str, motive: HandoverReason = HandoverReason.REQUEST) -> None:
         self._tell(self.machines[name], events.FailoverRequested(motive))
 
     def follow(self, name: str, follows: bool) -> None:

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.agent.api import AgentAPI
 from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.agent.membership import Membership
-from flask_hsmx_cluster.agent.node_store import NodeStore
-from flask_hsmx_cluster.agent.peer.client import Route
-from flask_hsmx_cluster.agent.preflight import checks as preflight
-from flask_hsmx_cluster.agent.service import AgentService
+from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.decision.model import Cause
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.heartbeat.topology import Membership
+from flask_hsmx_cluster.peer.http_client import PeerRoute
+from flask_hsmx_cluster.preflight import checks
 
 LAN_ADDRESS = "10.0.0.100"
 
@@ -192,7 +192,7 @@ class Gateway:
     store: NodeStore
     hot: FakeHot
     hand: FakeHand
-    service: AgentService
+    service: AgentAPI
 
     def event_kinds(self) -> list[str]:
         return [event["kind"] for event in self.store.events()]
@@ -217,7 +217,7 @@ class World:
         self.cut = False
         self.unplugged: set[str] = set()
         self.tap: Tap = lambda _to, _path, deliver: deliver()
-        self.posted: list[tuple[tuple[Route, ...], str, bytes]] = []
+        self.posted: list[tuple[tuple[PeerRoute, ...], str, bytes]] = []
         self.gateways: dict[str, Gateway] = {}
         for name in "AB":
             self.start(name)
@@ -233,7 +233,7 @@ class World:
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
         store, hot = NodeStore.open(config), hot or FakeHot(number)
         hand = FakeHand(hot)
-        service = AgentService(config, store, hot, post=self._post, link=self.links.get(name), hand=hand)
+        service = AgentAPI(config, store, hot, post=self._post, link=self.links.get(name), hand=hand)
         gateway = Gateway(config, store, hot, hand, service)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
@@ -276,7 +276,7 @@ class World:
         return "ABC"[int(address[-1]) - 1]
 
     def _post(
-        self, routes: Sequence[Route], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
+        self, routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
     ) -> bytes:
         self.posted.append((tuple(routes), path, body))
         if self.cut or not routes or routes[0].remote in self.unplugged:
@@ -315,7 +315,7 @@ class HeardWindow:
 
     unheard: set[str] = set()
 
-    def __init__(self, routes: dict[str, Route], port: int, token: bytes) -> None:
+    def __init__(self, routes: dict[str, PeerRoute], port: int, token: bytes) -> None:
         self._kinds = set(routes)
 
     def open(self) -> None: ...
@@ -335,11 +335,11 @@ def in_memory() -> Iterator[Path]:
 
 def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the checks that need real links pass."""
-    monkeypatch.setattr("flask_hsmx_cluster.agent.peer.forming.EchoWindow", HeardWindow)
-    monkeypatch.setattr("flask_hsmx_cluster.agent.peer.joining.EchoWindow", HeardWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.peer.invitation.EchoWindow", HeardWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.peer.join.EchoWindow", HeardWindow)
     monkeypatch.setattr(HeardWindow, "unheard", set())
-    monkeypatch.setattr(preflight, "reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.agent.preflight.ports.reachable", lambda route, port: "")
+    monkeypatch.setattr(checks, "reachable", lambda route, port: "")
+    monkeypatch.setattr("flask_hsmx_cluster.preflight.ports.reachable", lambda route, port: "")
     monkeypatch.setattr("flask_hsmx_cluster.agent.cluster.host_key", lambda files: "")  # both are this machine
 
 

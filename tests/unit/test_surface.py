@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.revisions.model import Revision, RevisionRefused
+from flask_hsmx_cluster.settings.revisions import Revision, RevisionRefused
 
 from ..upgrade.surface import KEY, examples, surface
 

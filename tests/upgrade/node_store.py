@@ -16,23 +16,23 @@ from typing import Any
 from unittest import mock
 
 from flask_hsmx_cluster import models
-from flask_hsmx_cluster.agent import node_store
-from flask_hsmx_cluster.agent.heartbeat.standing import DataStanding
-from flask_hsmx_cluster.agent.membership import Key
-from flask_hsmx_cluster.agent.node_store import NodeStore, PairingState, PeerFacts
-from flask_hsmx_cluster.agent.revisions.model import Heads, draft
-from flask_hsmx_cluster.network.clock import Moment
+from flask_hsmx_cluster.agent.store import store as store_store
+from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts
+from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
+from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.renewal.guide import Before, Guide
+from flask_hsmx_cluster.settings.revisions import Heads, draft
 
 from .surface import KEY, OWN, PEER, WHEN, examples
 
 #: Of the machine on which it was written.
-BOOT = mock.patch.object(node_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
+BOOT = mock.patch.object(store_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
 MACHINE, MACS = "d" * 32, {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
 
 
 def fill(store: NodeStore) -> None:
-    with mock.patch.object(node_store, "uuid4", lambda: mock.Mock(hex=OWN)):
+    with mock.patch.object(store_store, "uuid4", lambda: mock.Mock(hex=OWN)):
         store.identify(MACHINE, MACS)
     authors = (OWN, PEER, OWN)
     first, second, third = (
@@ -45,11 +45,11 @@ def fill(store: NodeStore) -> None:
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"h" * 32, 1234.5, PEER))
     store.reserve_term(12)
-    store.remember_standing(DataStanding(True, True, WHEN, WHEN))
+    store.remember_standing(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))
     before = Before(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
     store.set_guide(Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN))
-    with mock.patch.object(node_store, "wall_time", lambda: WHEN):
+    with mock.patch.object(store_store, "wall_time", lambda: WHEN):
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
 
 

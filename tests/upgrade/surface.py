@@ -30,34 +30,33 @@ from jinja2 import nodes
 import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, models
 from flask_hsmx_cluster.agent import control_server
-from flask_hsmx_cluster.agent.heartbeat import datagram
-from flask_hsmx_cluster.agent.membership import Key
-from flask_hsmx_cluster.agent.peer import pairing, sealed
-from flask_hsmx_cluster.agent.revisions.model import Heads, Revision, offer
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import Config, ConfigVars
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.decision.model import (
     ArbiterUse,
-    Beat,
     Cause,
     CauseKind,
-    Kind,
-    Motive,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
     PortReport,
     Role,
     Term,
 )
+from flask_hsmx_cluster.heartbeat import datagram
+from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.interfaces.config import NetworkInterface
+from flask_hsmx_cluster.networks.config import Alias, Network, Route
 from flask_hsmx_cluster.notify import webhook
-from flask_hsmx_cluster.notify.news import News
-from flask_hsmx_cluster.notify.texts import Message
+from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.notify.message import Message, Notice
+from flask_hsmx_cluster.peer import pairing, rpc
+from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.settings.interfaces import NetworkInterface
 from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP
-from flask_hsmx_cluster.settings.networks import Alias, Network, Route
-from flask_hsmx_cluster.settings.notify import Target
-from flask_hsmx_cluster.settings.pppoe import Connection
-from flask_hsmx_cluster.web import refusal
+from flask_hsmx_cluster.settings.revisions import Heads, Revision, offer
+from flask_hsmx_cluster.web import read_only
 from tests.web.fake_agent import FakeAgent, data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
@@ -194,7 +193,7 @@ def _web() -> Lines:
     for rule in _app().url_map.iter_rules():
         if rule.endpoint != "static":
             yield f"route {rule.rule} {'/'.join(sorted((rule.methods or set()) - {'HEAD', 'OPTIONS'}))}", rule.endpoint
-    yield "SQLSTATE of a refused write", refusal.SQLSTATE
+    yield "SQLSTATE of a refused write", read_only.SQLSTATE
 
 
 def _rest() -> Lines:
@@ -266,7 +265,7 @@ def _metrics() -> Lines:
 
 
 def _webhook() -> Lines:
-    news = News("raised", "odd:1", "odd", "gateway-a", "warning", "It is odd.", "Look.", WHEN, 2, "1f")
+    news = Notice("raised", "odd:1", "odd", "gateway-a", "warning", "It is odd.", "Look.", WHEN, 2, "1f")
     message = Message("gateway-a", "hotel", WHEN, (news,), 1)
     target = Target("noc", "webhook", "https://noc.example/", password="secret")
     content = webhook.content(message)
@@ -345,8 +344,9 @@ def _interface() -> NetworkInterface:
 
 def _messages() -> Lines:
     """Heartbeat, sealed message and pairing, with what is random in them fixed."""
-    beat = Beat(
-        kind=Kind.BEAT, role=Role.ACTIVE, motive=Motive.REQUEST, term=Term(9, OWN), listening=True, maintenance=True,
+    beat = Heartbeat(
+        kind=MessageType.BEAT, role=Role.ACTIVE, motive=HandoverReason.REQUEST, term=Term(9, OWN), listening=True,
+        maintenance=True,
         served=True, spread=True, synchronous=True, lease_left_ms=1900, position=2**40, revision=3,
         arbiter=ArbiterUse.REQUIRED, causes=frozenset({Cause(CauseKind.DISK, 1)}),
         ports=(PortReport(b"\x02\0\0\0\0\1", True, True, True, True, True, True),),
@@ -359,8 +359,8 @@ def _messages() -> Lines:
         ends[1 - number % 2].decode(data, 1, 100.0 + number / 1000)
         yield f"heartbeat {number}", data.hex()
     with mock.patch("os.urandom", lambda size: bytes(range(size))):
-        message, request = sealed.seal_request(KEY, OWN, PEER, b"i" * 16, b'{"verb": "hello"}')
-        receiver = sealed.Receiver(PEER)
+        message, request = rpc.seal_request(KEY, OWN, PEER, b"i" * 16, b'{"verb": "hello"}')
+        receiver = rpc.Receiver(PEER)
         yield "sealed request", message.hex()
         yield "sealed answer", receiver.seal_answer(request, b"{}").hex()
         yield "sealed challenge", receiver.seal_challenge(request).hex()

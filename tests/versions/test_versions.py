@@ -17,10 +17,11 @@ REPOSITORY = Path(__file__).parents[2]
 TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 #: Each dependency is used by one of these, psycopg with two real servers.
 SELECTED = (
-    "tests/unit/test_memory_file.py", "tests/unit/test_jobs.py", "tests/unit/test_addresses.py",
-    "tests/unit/test_node_store.py::test_old_revisions_are_forgotten",
-    "tests/unit/test_node_store.py::test_threads_share_it",
-    "tests/unit/test_pairing.py", "tests/unit/test_wire.py", "tests/web/test_hosts.py",
+    "tests/unit/linux/test_memory_file.py", "tests/unit/agent/test_scheduler.py",
+    "tests/unit/linux/test_address_lease.py",
+    "tests/unit/agent/test_node_store.py::test_old_revisions_are_forgotten",
+    "tests/unit/agent/test_node_store.py::test_threads_share_it",
+    "tests/unit/peer/test_pairing.py", "tests/unit/linux/test_packet_socket.py", "tests/web/test_hosts.py",
     "tests/web/test_cli.py::test_create", "tests/web/test_cli.py::test_status",
     "tests/web/test_settings_page.py::test_save",
     "tests/replication/test_pgoutput.py::test_what_a_real_server_sends",

@@ -15,7 +15,7 @@ from typing import Any
 
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
-from flask_hsmx_cluster.firewall import text as texts
+from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import Peer, peers_of, services
 from flask_hsmx_cluster.firewall.rules import rules as rules_for
 from flask_hsmx_cluster.settings import model as settings
@@ -177,10 +177,17 @@ class FakeAgent:
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
         some = services(firmwares, **self.file_ports)
         found = rules_for(some, [Peer(ip_address(one)) for one in peers] or known)
-        return {"rules": [one.as_dict() for one in found], "services": [one.as_dict() for one in some],
-                "nftables": texts.nftables(found), "iptables": texts.iptables(found), "firmware": "5.2.03",
-                "peer_firmware": firmwares[1] if self.peer else "", "closes": self.firewall_closes,
-                "findings": [one.as_dict() for one in self.findings], "table": "off"}
+        return {
+            "rules": [one.as_dict() for one in found],
+            "services": [one.as_dict() for one in some],
+            "nftables": firewall_rules.nftables(found),
+            "iptables": firewall_rules.iptables(found),
+            "firmware": "5.2.03",
+            "peer_firmware": firmwares[1] if self.peer else "",
+            "closes": self.firewall_closes,
+            "findings": [one.as_dict() for one in self.findings],
+            "table": "off",
+        }
 
     def verb_propose(self, settings: Json, base_revision: int) -> Json:
         if base_revision != self.revision:

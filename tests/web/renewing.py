@@ -6,10 +6,10 @@ import time
 from dataclasses import replace
 from typing import Any
 
-from flask_hsmx_cluster.agent.renewal import showing
-from flask_hsmx_cluster.network.clock import boot_time_s
+from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.renewal import manager as renewal_manager
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
-from flask_hsmx_cluster.renewal.guide import Before, Facts, Guide, Kind, checks, progress
+from flask_hsmx_cluster.renewal.guide import Before, GatewayFacts, Guide, Kind, checks, progress
 
 OWN, PEER = "a" * 32, "b" * 32
 
@@ -20,12 +20,12 @@ def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.
     return Certificate(f"{number:064x}", names, "CN=Example CA", min(end, int(time.time())) - DAY_S, end)
 
 
-def facts(node: str, name: str, **changes: Any) -> Facts:
+def facts(node: str, name: str, **changes: Any) -> GatewayFacts:
     whole: dict[str, Any] = {
         "node_id": node, "name": name, "boot": f"{name} 1", "https": True, "certificate": certificate(1, 20),
         "problem": "", "firmware": "5.2.03", "version": "0.1.0", "protocol": 4, "protocol_least": 1, **changes,
     }  # fmt: skip
-    return Facts(**whole)
+    return GatewayFacts(**whole)
 
 
 class Renewing:
@@ -53,4 +53,6 @@ class Renewing:
             checks(guide.kind, known.get(passive), known[active], guide.before, now)
             if guide and found and active and found.fails_over_now else ()
         )  # fmt: skip
-        return showing.status(guide, found, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now)
+        return renewal_manager.status(
+            guide, found, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now
+        )

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.settings.keys import demand_known
 from flask_hsmx_cluster.settings.model import Settings, to_dict
+from flask_hsmx_cluster.settings.rest_input import demand_known
 
 from ..upgrade.surface import examples
 from .fake_agent import FakeAgent, cluster_settings

@@ -10,7 +10,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.words import aside as words
+from flask_hsmx_cluster.replication.quarantine import text as words
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, data_status, put_aside

@@ -12,7 +12,7 @@ import pytest
 from flask import Flask, Response
 from werkzeug.serving import make_server
 
-from flask_hsmx_cluster.settings.notify import Target
+from flask_hsmx_cluster.notify.config import Target
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, following_status, peer_status

@@ -15,7 +15,7 @@ from sqlalchemy import create_engine
 import flask_hsmx_cluster
 from flask_hsmx_cluster import ConfigError, HSMXCluster, RoleChange, settings_saved
 from flask_hsmx_cluster.config import ConfigVars
-from flask_hsmx_cluster.services.declare import Statement
+from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, cluster_settings
@@ -128,7 +128,7 @@ def test_what_follows_the_role_goes_to_the_agent(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="step must not be"):
         cluster.hook("sometimes")(prepare)  # type: ignore[arg-type]
     with app.app_context():
-        stated = Statement.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
+        stated = ServicesConfig.from_json(flask_hsmx_cluster.extension.agent_config(["/bin/flask", "hooks"]).services)
     assert [one.unit for one in stated.services] == ["kea.service"] and stated.runner == ("/bin/flask", "hooks")
     assert [(one.name, one.step, one.order, one.number) for one in stated.hooks] == [
         ("x", "after_active", 0, -1), ("prepare", "before_active", 3, 0)]  # fmt: skip

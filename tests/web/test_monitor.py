@@ -11,7 +11,7 @@ import pytest
 from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.errors import AgentUnavailable, ConfigError
-from flask_hsmx_cluster.web import monitor
+from flask_hsmx_cluster.web import monitoring
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, data_status
@@ -93,7 +93,7 @@ def test_a_flood_of_strangers_leaves_room_for_the_operator(make_app: Any, formed
     began = time.monotonic()
     for _ in range(50):
         assert client.get(f"{PREFIX}/role").status_code == 200 == client.get(f"{PREFIX}/health").status_code
-    assert len(asked) <= 1 + (time.monotonic() - began) / monitor.FRESH_S
+    assert len(asked) <= 1 + (time.monotonic() - began) / monitoring.FRESH_S
 
 
 def test_an_ill_gateway_says_why(client: FlaskClient, formed: FakeAgent) -> None:

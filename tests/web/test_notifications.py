@@ -10,7 +10,7 @@ from click.testing import Result
 from flask import Flask
 from flask.testing import FlaskClient
 
-from flask_hsmx_cluster.settings.notify import Target
+from flask_hsmx_cluster.notify.config import Target
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
@@ -150,7 +150,7 @@ def test_the_command_line_does_the_same(app: Flask, told: FakeAgent) -> None:
 
 
 def test_other_pages_keep_them(client: FlaskClient, told: FakeAgent) -> None:
-    from flask_hsmx_cluster.editing.networks import kept
+    from flask_hsmx_cluster.networks.edit import kept
 
     assert told.settings is not None
     assert kept(told.settings)["notify"] == [ROW]

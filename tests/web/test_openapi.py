@@ -13,11 +13,12 @@ from flask import Flask
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 
+from flask_hsmx_cluster import verbs
 from flask_hsmx_cluster.agent import control_server
-from flask_hsmx_cluster.agent.firewall import _named as named_peers
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.web import api, schemas
+from flask_hsmx_cluster.firewall.manager import _named as named_peers
+from flask_hsmx_cluster.web import api
 
 from .conftest import PREFIX
 from .fake_agent import CODE, OWN_ID, PEER_ID, FakeAgent, Json, cluster_settings, data_status, kept_row, put_aside
@@ -81,7 +82,7 @@ def test_every_route_is_in_it_and_nothing_else(app: Flask, document: Json) -> No
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
     }  # fmt: skip
     told = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
-    assert told == rules == {(f"/{path}", method) for path, method in schemas.OPERATIONS}
+    assert told == rules == {(f"/{path}", method) for path, method in verbs.OPERATIONS}
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
@@ -130,7 +131,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
     ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
     told: list[tuple[str, Json | None]] = [
         ("take-over", {"by": "night manager"}), ("agent/restart", {"within_s": 20}),
-        *((path, None) for path, method in schemas.OPERATIONS if method == "GET" and "{" not in path),
+        *((path, None) for path, method in verbs.OPERATIONS if method == "GET" and "{" not in path),
         ("data/quarantine/1", None),
         ("preflight", {"settings": cluster_settings()}),
         ("settings", {"settings": cluster_settings(), "base_revision": 1}),
@@ -154,7 +155,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         method = "GET" if body is None else "POST"
         done.add((known, method))
         schema[f"/{known}"][method].validate_response(_response(answer))
-    assert set(schemas.OPERATIONS) - done <= {("replace", "POST")}
+    assert set(verbs.OPERATIONS) - done <= {("replace", "POST")}
 
 
 def _response(answer: Any) -> Any:
@@ -202,12 +203,12 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
             ask()
         except Unsatisfiable:  # there is nothing that could be wrong with a request that has no arguments
             assert mode == "NEGATIVE" and not operation.body
-    assert tried >= len(schemas.OPERATIONS) / 2
+    assert tried >= len(verbs.OPERATIONS) / 2
 
 
 def test_what_another_sites_page_can_send_changes_nothing(client: Any, agent: FakeAgent) -> None:
     scene(agent)
-    for path, method in schemas.OPERATIONS:
+    for path, method in verbs.OPERATIONS:
         if method == "POST":
             for options in ({"json": {}}, {"data": "{}", "content_type": "text/plain", "headers": HEADERS}):
                 answer = client.post(f"{PREFIX}/api/{path}", **options)

@@ -10,7 +10,7 @@ from flask import Flask
 from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
-from flask_hsmx_cluster.web.refusal import is_refusal
+from flask_hsmx_cluster.web.read_only import is_refusal
 
 from .fake_agent import FakeAgent, peer_status
 

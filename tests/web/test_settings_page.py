@@ -14,8 +14,8 @@ from flask import Flask
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
+from flask_hsmx_cluster.text import status as words
 from flask_hsmx_cluster.web.diagram import diagram
-from flask_hsmx_cluster.words import cluster as words
 
 from .conftest import PREFIX
 from .fake_agent import PEER_ID, FakeAgent, cluster_settings, peer_status, port
@@ -447,7 +447,7 @@ def kinds_recorded() -> set[str]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
                 called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "note", "News"):
+                if called in ("record", "note", "DataEvent", "Notice"):
                     found.add(first.value)
     return found
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.words import cluster as words
-from flask_hsmx_cluster.words.quarantine import progress
+from flask_hsmx_cluster.replication.quarantine.text import progress
+from flask_hsmx_cluster.text import status as words
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent, compared, comparing, data_status, peer_status

@@ -21,7 +21,7 @@ _REPLICATOR, _SERVICES, _FILES, _ARBITER = (
     f"flask_hsmx_cluster.{name}" for name in ("replication", "services", "files", "arbiter")
 )
 #: These end by themselves when they have sent a message, looked at a certificate, built frames.
-_MESSAGES, _CERTIFICATES, _FRAMES = (f"flask_hsmx_cluster.{name}" for name in ("notify", "renewal", "network.announce"))
+_MESSAGES, _CERTIFICATES, _FRAMES = (f"flask_hsmx_cluster.{name}" for name in ("notify", "renewal", "linux.frames"))
 _WEB = "gunicorn"
 
 

@@ -14,15 +14,15 @@ from typing import Any
 from unittest import mock
 
 from flask_hsmx_cluster.arbiter import etcd
-from flask_hsmx_cluster.arbiter.declare import Arbiter
+from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import ANSWER_MOST, Etcd
-from flask_hsmx_cluster.arbiter.process import Process
-from tests.unit.test_arbiter import HEADER, ok
+from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
+from tests.unit.arbiter.test_arbiter import HEADER, ok
 
 from ..target import Broken, Target, line
 from .server import Connection, reached
 
-_STATED = Arbiter(("https://10.0.0.7:2379", "https://10.0.0.8:2379"), "", "", "")
+_STATED = ArbiterConfig(("https://10.0.0.7:2379", "https://10.0.0.8:2379"), "", "", "")
 _ASKED = {"turn": 1, "key": "/hsmx-cluster/1", "owner": "aa", "ttl_s": 6}
 _LEASE = {"ID": "7000", "TTL": "6"}
 _OURS: dict[str, Any] = {"succeeded": True, "responses": [{"response_range": {"kvs": [{"lease": "7000"}]}}]}
@@ -70,7 +70,7 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         answers, self._told = _answers(data), _Line()
-        process = Process(self._told, self._told)  # type: ignore[arg-type]
+        process = ArbiterWorker(self._told, self._told)  # type: ignore[arg-type]
         self._etcd = process._etcd = Etcd(_STATED)
         trusting: Any = SimpleNamespace(wrap_socket=lambda _plain, server_hostname: Connection(answers))
         self._etcd.context = lambda: trusting  # type: ignore[method-assign]

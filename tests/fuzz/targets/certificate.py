@@ -8,8 +8,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from flask_hsmx_cluster.renewal.certificate import Certificate
-from flask_hsmx_cluster.renewal.look import NotSeen, parse
-from tests.unit.test_renewal_look import make
+from flask_hsmx_cluster.renewal.probe import NotSeen, parse
+from tests.unit.renewal.test_probe import make
 
 from ..target import Target
 

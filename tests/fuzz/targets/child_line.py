@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.agent.arbiter.hand import ArbiterHand, ArbiterLink
-from flask_hsmx_cluster.agent.child import Child
-from flask_hsmx_cluster.agent.data.replicator import ReplicatorLink
-from flask_hsmx_cluster.agent.heartbeat.database_hand import DatabaseHand
-from flask_hsmx_cluster.agent.heartbeat.services_hand import ServicesHand, ServicesLink
-from flask_hsmx_cluster.agent_line import LONGEST_LINE
+from flask_hsmx_cluster.agent.workers import ReplicatorProcess, WorkerProcess
+from flask_hsmx_cluster.heartbeat.worker_clients import (
+    ArbiterClient,
+    ArbiterProcess,
+    DatabaseClient,
+    ServicesClient,
+    ServicesProcess,
+)
+from flask_hsmx_cluster.worker import LONGEST_LINE
 
 from ..target import Broken, Target, line
 from .heartbeats import Heartbeats, Socket
@@ -30,13 +33,15 @@ class Fuzzed(Target):
         self._of = Heartbeats()
         self._of.greet()
         self._events: list[tuple[object, ...]] = []
-        self._links: list[Child] = [object.__new__(kind) for kind in (ReplicatorLink, ServicesLink, ArbiterLink)]
+        self._links: list[WorkerProcess] = [
+            object.__new__(kind) for kind in (ReplicatorProcess, ServicesProcess, ArbiterProcess)
+        ]
         for link in self._links:
-            Child.__init__(link)
+            WorkerProcess.__init__(link)
         self._hands = (
-            DatabaseHand(self._links[0], True),  # type: ignore[arg-type]
-            ServicesHand(self._links[1], lambda *told: self._events.append(told)),  # type: ignore[arg-type]
-            ArbiterHand(self._links[2], required=True),  # type: ignore[arg-type]
+            DatabaseClient(self._links[0], True),  # type: ignore[arg-type]
+            ServicesClient(self._links[1], lambda *told: self._events.append(told)),  # type: ignore[arg-type]
+            ArbiterClient(self._links[2], required=True),  # type: ignore[arg-type]
         )
 
     def seeds(self) -> list[bytes]:

@@ -9,7 +9,7 @@ from unittest import mock
 
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.control_server import ARGUMENTS, ControlServer
-from flask_hsmx_cluster.agent.node_store import PeerFacts
+from flask_hsmx_cluster.agent.store.store import PeerFacts
 from flask_hsmx_cluster.control import MAX_LINE, VERBS
 from flask_hsmx_cluster.errors import ClusterError
 from tests.unit.gateways import ENDS_OF_B

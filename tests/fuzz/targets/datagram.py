@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.agent.heartbeat.datagram import LONGEST
-from flask_hsmx_cluster.agent.heartbeat.dismissal import Dismissal
+from flask_hsmx_cluster.heartbeat.datagram import LONGEST, EvictionNotice
 
 from ..target import Broken, Target
 from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Codec, Heartbeats, _Counting
@@ -31,7 +30,7 @@ class Fuzzed(Target):
         ):  # fmt: skip
             codec = Codec(CLUSTER, node, A, {key_id: key}, key_id, incarnation, _Counting())
             found += [codec.encode(BEAT, tag, 1.0) for tag in TAGS.values()]
-        answer = Dismissal(CLUSTER, {}, {2: RETIRED}).answer(found[2], "sync", 1.0)
+        answer = EvictionNotice(CLUSTER, {}, {2: RETIRED}).answer(found[2], "sync", 1.0)
         assert answer is not None
         return [*found, answer]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Hashable
 from ipaddress import ip_address
 
-from flask_hsmx_cluster.decision import neighbours
-from flask_hsmx_cluster.network.wire import GROUP_MAC, AddressClaim, OtherFrame, parse
-from tests.unit.test_session import PEER_MAC
+from flask_hsmx_cluster.decision import evidence
+from flask_hsmx_cluster.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
+from tests.unit.heartbeat.test_runtime import PEER_MAC
 
 from ..target import Broken, Target
 from .heartbeats import BEAT, KEY, TAGS, Codec, Heartbeats, _Counting
@@ -57,7 +57,7 @@ class Fuzzed(Target):
         return len(session._seen), tuple(port.neighbours.latest(3)), session._reference_at, self._of.core.role
 
     def check_bounds(self) -> None:
-        if len(self._of.session._seen) > 257 or len(self._of.core.ports["lan0"].neighbours) > 2 * neighbours.KEPT:
+        if len(self._of.session._seen) > 257 or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.KEPT:
             raise Broken("strangers fill the memory")
 
     def close(self) -> None:

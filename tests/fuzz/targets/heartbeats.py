@@ -8,20 +8,18 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-from flask_hsmx_cluster.agent.heartbeat import session as session_module
-from flask_hsmx_cluster.agent.heartbeat import transport as transport_module
-from flask_hsmx_cluster.agent.heartbeat.datagram import Challenges, Codec, path_tag
-from flask_hsmx_cluster.agent.heartbeat.dismissal import Dismissal
-from flask_hsmx_cluster.agent.heartbeat.session import Session
-from flask_hsmx_cluster.agent.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
-from flask_hsmx_cluster.decision.model import Beat, Kind, PortReport, Role, Term
-from flask_hsmx_cluster.network.wire import PortSocket
-from tests.unit.test_session import MAC, PEER_MAC, core_at, session_of
+from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.heartbeat import runtime, transport
+from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, EvictionNotice, path_tag
+from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
+from flask_hsmx_cluster.linux.packet_socket import PortSocket
+from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, session_of
 
 A, B, CLUSTER, KEY, RETIRED = b"\xaa" * 16, b"\xbb" * 16, b"c" * 8, b"k" * 32, b"o" * 32
 TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
-BEAT = Beat(
-    Kind.BEAT, Role.PASSIVE, Term(3, "aa" * 16), lease_left_ms=0, revision=1,
+BEAT = Heartbeat(
+    MessageType.BEAT, Role.PASSIVE, Term(3, "aa" * 16), lease_left_ms=0, revision=1,
     ports=(PortReport(PEER_MAC, carrier=True, peer_seen=True),),
 )  # fmt: skip
 
@@ -60,7 +58,7 @@ class Heartbeats:
     def __init__(self) -> None:
         self.now = 1000.0
         self.core = core_at(self.now)
-        self.session: Session = session_of(self.core, frozenset({"10.0.0.254"}))
+        self.session: NodeRuntime = session_of(self.core, frozenset({"10.0.0.254"}))
         self.codec = self.session.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
         self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
         self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
@@ -74,7 +72,7 @@ class Heartbeats:
         self.session.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], "lan0")
         self.session.ethernet["lan0"].wire = wire
         self.session.former = {}
-        self.session.dismissal = Dismissal(CLUSTER, {1: KEY}, {2: RETIRED})
+        self.session.dismissal = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
         self.dismissed = 0
         self.session.dismissed = self._dismiss
         self.session.membership = SimpleNamespace()  # type: ignore[assignment]
@@ -93,8 +91,8 @@ class Heartbeats:
     def clock(self) -> Iterator[None]:
         """Let the session see the fuzzer's time."""
         with (
-            mock.patch.object(session_module, "boot_time_s", lambda: self.now),
-            mock.patch.object(transport_module, "boot_time_s", lambda: self.now),
+            mock.patch.object(runtime, "boot_time_s", lambda: self.now),
+            mock.patch.object(transport, "boot_time_s", lambda: self.now),
         ):
             yield
 

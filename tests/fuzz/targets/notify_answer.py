@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import repeat
 
 from flask_hsmx_cluster.notify import mail, webhook
+from flask_hsmx_cluster.notify.config import Target as Told
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed, PartlyDelivered
-from flask_hsmx_cluster.settings.notify import Target as Told
-from tests.unit.test_notify_delivery import MESSAGE
+from tests.unit.notify.test_delivery import MESSAGE
 
 from ..target import Broken, Target
 from .server import Connection, reached

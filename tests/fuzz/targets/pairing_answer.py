@@ -6,8 +6,8 @@ import json
 from typing import Any
 from unittest import mock
 
-from flask_hsmx_cluster.agent.peer import joining
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.peer import join
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 
 from ..pair import FuzzPair
@@ -30,7 +30,7 @@ class Fuzzed(Target):
     def _join(self) -> None:
         code = self._of.world.a.service.create(settings_of_one())["code"]
         self._number = -1
-        on_answer = joining.pairing.Joiner.on_answer
+        on_answer = join.pairing.Joiner.on_answer
 
         def answered(joiner: Any, data: bytes) -> bytes:
             true = on_answer(joiner, data)
@@ -38,7 +38,7 @@ class Fuzzed(Target):
             self._heard.append(true)
             return self._answer if self._number == self._step else true
 
-        with mock.patch.object(joining.pairing.Joiner, "on_answer", answered):
+        with mock.patch.object(join.pairing.Joiner, "on_answer", answered):
             self._of.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def seeds(self) -> list[bytes]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.agent.peer import pairing
-from flask_hsmx_cluster.agent.peer.pairing import MAX_SESSIONS
+from flask_hsmx_cluster.peer import pairing
+from flask_hsmx_cluster.peer.pairing import MAX_SESSIONS
 from tests.unit.gateways import settings_of_one
 
 from ..pair import FuzzPair

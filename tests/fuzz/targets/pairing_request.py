@@ -7,11 +7,11 @@ import json
 from collections.abc import Hashable
 from typing import Any
 
-from flask_hsmx_cluster.agent.peer import pairing
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PairingFailed
+from flask_hsmx_cluster.peer import pairing
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
-from tests.unit.test_forming_data import SCOPE
+from tests.unit.replication.test_forming import SCOPE
 
 from ..pair import FuzzPair
 from ..target import Broken, Target, line

@@ -6,9 +6,9 @@ import json
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from flask_hsmx_cluster.agent.peer.client import Route
 from flask_hsmx_cluster.control import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.peer.http_client import PeerRoute
 
 from ..pair import FuzzPair, conversation
 from ..target import Broken, Target, line
@@ -29,7 +29,7 @@ class Fuzzed(Target):
         world = self._of.world
 
         def post(
-            routes: Sequence[Route], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
+            routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
         ) -> bytes:
             return self._of.sealed_answer(body, self._answer)
 

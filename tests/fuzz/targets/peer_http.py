@@ -6,9 +6,9 @@ from contextlib import nullcontext
 from itertools import repeat
 from unittest import mock
 
-from flask_hsmx_cluster.agent.peer import client
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PeerUnavailable
+from flask_hsmx_cluster.peer import http_client
 
 from ..target import Broken, Target
 from .server import Connection, reached
@@ -30,11 +30,11 @@ class Fuzzed(Target):
         ]  # fmt: skip
 
     def take(self, data: bytes) -> bool:
-        routes = [client.Route("10.9.0.1", "10.9.0.2"), client.Route("", "10.0.0.2")]
+        routes = [http_client.PeerRoute("10.9.0.1", "10.9.0.2"), http_client.PeerRoute("", "10.0.0.2")]
         # What ends a wait needs a real socket, and a thread for each question.
-        with reached(Connection(repeat(data))), mock.patch.object(client, "_cut_off_at", lambda *_: nullcontext()):
+        with reached(Connection(repeat(data))), mock.patch.object(http_client, "_cut_off_at", lambda *_: nullcontext()):
             try:
-                body = client.post(routes, 80, "/peer", b"", 5.0)
+                body = http_client.post(routes, 80, "/peer", b"", 5.0)
             except PeerUnavailable as error:
                 if len(error.message) > 1000:
                     raise Broken("an operator is shown an answer of any length") from None

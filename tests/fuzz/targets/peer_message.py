@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.agent.membership import Key
-from flask_hsmx_cluster.agent.peer.sealed import MAX_REMEMBERED, NO_INCARNATION, seal_request
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.heartbeat.topology import Key
+from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, NO_INCARNATION, seal_request
 
 from ..pair import ADDRESS_OF, FuzzPair
 from ..target import Broken, Target

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from flask_hsmx_cluster.agent.heartbeat import plan
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.firewall.rules import peers_of
-from flask_hsmx_cluster.settings import model, passwords, rules
-from tests.unit.test_rules import GOOD
+from flask_hsmx_cluster.heartbeat import topology
+from flask_hsmx_cluster.settings import model, rules
+from tests.unit.settings.test_rules import GOOD
 
 from ..target import Broken, Target, line
 
@@ -52,8 +52,8 @@ class Fuzzed(Target):
             return False
         if model.from_dict(json.loads(json.dumps(model.to_dict(found)))) != found:
             raise Broken("settings are not what they were when they are told again")
-        if not any(one.blocking for one in [*rules.check(found, _PORTS), *passwords.missing(found)]):
-            plan.watched_of(found), plan.advertised_of(found)
+        if not any(one.blocking for one in [*rules.check(found, _PORTS), *rules.missing(found)]):
+            topology.watched_of(found), topology.advertised_of(found)
             for node in found.nodes:
                 list(peers_of(found, node.node_id))
         return True

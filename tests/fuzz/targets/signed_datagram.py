@@ -9,7 +9,7 @@ from __future__ import annotations
 import hmac
 import time
 
-from flask_hsmx_cluster.agent.heartbeat.datagram import _HEADER, LONGEST, SHORTEST
+from flask_hsmx_cluster.heartbeat.datagram import _HEADER, LONGEST, SHORTEST
 
 from ..target import Target
 from .heartbeats import BEAT, KEY, TAGS, Heartbeats

@@ -1,1 +1,0 @@
-"""The agent's part in asking an arbiter."""

@@ -1,1 +1,0 @@
-"""The agent's part in keeping the shared data as one; its hands on PostgreSQL are the replicator's."""

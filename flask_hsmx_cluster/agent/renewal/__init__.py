@@ -1,1 +1,0 @@
-"""The agent's part in renewing one gateway after the other."""

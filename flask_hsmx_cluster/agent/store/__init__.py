@@ -1,0 +1,1 @@
+"""The node store: what a gateway remembers of itself, in SQLite."""

@@ -1,0 +1,387 @@
+"""The agent's handles on its worker processes: it starts, asks and restarts them.
+
+Two sockets lead there. On the *prompt* one the heartbeat loop sends and never waits; answers come when they come. On
+the *patient* one other threads ask and wait. A child that has died is started again, by a job; meanwhile whatever is
+asked of it has failed. (The child's end is :mod:`..worker`.)
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import logging
+import os
+import socket
+import subprocess
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, BinaryIO, ClassVar, TypeVar
+
+from .. import worker as worker_module
+from ..control import result_from_dict
+from ..errors import ClusterError, RequestRefused
+from ..linux import file_io
+from ..linux.clock import boot_time_s
+from ..notify.config import Target
+from ..notify.message import Message
+from ..renewal.certificate import Certificate
+from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+#: What is asked on the patient socket may take this long, s.
+ASK_TIMEOUT_S = 20.0
+#: A process that has not ended by then is ended, s; that of a test, for which somebody waits, sooner.
+SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
+#: It gives up by itself so much earlier, s.
+EARLIER_S = 10.0
+#: Of what it prints that much is read, bytes.
+OUTPUT_MOST = 65536
+#: util-linux's: what talks to the outside has none of the agent's capabilities.
+BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
+#: A process that has not ended by then is ended, s; it gives up by itself before.
+PROBE_TIMEOUT_S = 8.0
+#: To a port on this machine a connection is there at once, s.
+CONNECT_S = 1.0
+
+
+class WorkerDown(ClusterError):
+    """A process of the agent's own does not run, or did not answer in time."""
+
+    code = "child_down"
+
+
+class WorkerProcess:
+    """Starts a process of the agent's own and talks to it.
+
+    :param log_level: the child's.
+    """
+
+    #: The module that is run, what people call the process, what it stands for, and where to look if that is silent.
+    MODULE: ClassVar[str]
+    NAME: ClassVar[str]
+    WHAT: ClassVar[str]
+    LOOK: ClassVar[str]
+    #: Raised when it does not run or does not answer.
+    Down: ClassVar[type[WorkerDown]] = WorkerDown
+
+    def __init__(self, log_level: str = "INFO") -> None:
+        self._log_level = log_level
+        self._process: subprocess.Popen[bytes] | None = None
+        self._prompt: socket.socket | None = None
+        self._patient: socket.socket | None = None
+        self._lines = b""
+        self._answers = b""
+        self._numbers = itertools.count(1)
+        self._asking = threading.Lock()
+
+    # -- the process ------------------------------------------------------------------------------------------
+
+    def alive(self) -> bool:
+        """Return whether the process runs and its sockets are open."""
+        return self._process is not None and self._process.poll() is None and None not in (self._prompt, self._patient)
+
+    def start(self) -> None:
+        """Start the process, in place of one that has ended."""
+        self.stop()
+        pairs = [socket.socketpair() for _ in range(2)]
+        theirs = [pair[1].fileno() for pair in pairs]
+        environment = {
+            **os.environ,
+            DESCRIPTORS: ",".join(map(str, theirs)),
+            LOG_LEVEL: self._log_level,
+        }
+        self._process = subprocess.Popen(
+            worker_module.command(self.MODULE), pass_fds=theirs, env=environment, stdin=subprocess.DEVNULL
+        )
+        for _ours, far in pairs:
+            far.close()
+        self._lines = self._answers = b""
+        self._patient = pairs[1][0]
+        prompt = pairs[0][0]
+        prompt.setblocking(False)
+        self._prompt = prompt
+
+    def stop(self) -> None:
+        """End the process. What it was told to do is done or not."""
+        for one in (self._prompt, self._patient):
+            if one is not None:
+                one.close()
+        self._prompt = self._patient = None
+        if self._process is not None:
+            self._process.terminate()
+            try:
+                self._process.wait(2)
+            except subprocess.TimeoutExpired:
+                self._process.kill()
+                self._process.wait()
+            self._process = None
+
+    # -- for the heartbeat loop -------------------------------------------------------------------------------
+
+    def fileno(self) -> int | None:
+        """Return the descriptor on which the loop waits for answers; None while the child is down."""
+        prompt = self._prompt
+        return None if prompt is None else prompt.fileno()
+
+    def send(self, verb: str, at: float | None = None, **arguments: Any) -> bool:
+        """Ask for something and go on; False if it cannot even be sent.
+
+        :param at: the boot time to which it refers, s; now, if None.
+        """
+        prompt = self._prompt
+        if prompt is None:
+            return False
+        at = boot_time_s() if at is None else at
+        message = {"id": next(self._numbers), "verb": verb, "at": at, "arguments": arguments}
+        try:
+            prompt.send(json.dumps(message).encode() + b"\n")
+        except OSError:  # it has died, or hangs and its queue is full
+            return False
+        return True
+
+    def receive(self) -> list[dict[str, Any]] | None:
+        """Return the messages that have come in; None when the child has gone."""
+        prompt = self._prompt
+        if prompt is None:
+            return None
+        try:
+            data = prompt.recv(65536)
+        except BlockingIOError:
+            return []
+        except OSError:
+            data = b""
+        if not data or len(self._lines) > LONGEST_LINE:
+            self._prompt = None
+            prompt.close()
+            return None
+        *lines, self._lines = (self._lines + data).split(b"\n")
+        try:
+            return [_message(line) for line in lines]
+        except ValueError:
+            self.distrust()
+            return None
+
+    def distrust(self) -> None:
+        """Hear no more of it, for it has said what cannot be read: as if it had gone. It is started again."""
+        log.error("%s says what cannot be read. It is started again.", self.NAME)
+        prompt, self._prompt = self._prompt, None
+        if prompt is not None:
+            prompt.close()
+
+    # -- for other threads ------------------------------------------------------------------------------------
+
+    def ask(self, verb: str, timeout_s: float = ASK_TIMEOUT_S, **arguments: Any) -> dict[str, Any]:
+        """Ask for something and return the result.
+
+        :raises WorkerDown: it does not run, or did not answer in time.
+        :raises RequestRefused: that is too much to ask for.
+        :raises ClusterError: what it answered.
+        """
+        if not self._asking.acquire(timeout=timeout_s):
+            raise self.Down(f"{self.WHAT} was busy for {timeout_s:.0f} s.", self.LOOK)
+        try:
+            patient = self._patient
+            if patient is None:
+                raise self.Down(f"{self.NAME} does not run.", "It is started again by itself.")
+            number = next(self._numbers)
+            message = {"id": number, "verb": verb, "at": boot_time_s(), "within_s": timeout_s, "arguments": arguments}
+            line = json.dumps(message).encode() + b"\n"
+            if len(line) > LONGEST_LINE:
+                raise RequestRefused(f"This is too much for one request. {self.NAME} was not asked.", "Ask for less.")
+            try:
+                patient.settimeout(timeout_s)
+                patient.sendall(line)
+                return result_from_dict(self._answer(patient, number))
+            except ValueError:
+                self._patient = None
+                patient.close()
+                raise self.Down(f"{self.NAME} says what cannot be read.", "It is started again by itself.") from None
+            except TimeoutError:
+                raise self.Down(f"{self.WHAT} did not answer within {timeout_s:.0f} s.", self.LOOK) from None
+            except OSError:
+                self._patient = None  # what is left in it is of no use: a new one is needed
+                patient.close()
+                raise self.Down(f"{self.NAME} has ended.", "It is started again by itself.") from None
+        finally:
+            self._asking.release()
+
+    def _answer(self, patient: socket.socket, number: int) -> dict[str, Any]:
+        """Read until the answer to a question; earlier ones came too late for whoever asked."""
+        while True:
+            while b"\n" not in self._answers:
+                data = patient.recv(65536)
+                if not data or len(self._answers) > LONGEST_LINE:
+                    raise OSError("closed")
+                self._answers += data
+            line, _, self._answers = self._answers.partition(b"\n")
+            found = _message(line)
+            if found.get("id") == number:
+                return found
+
+
+def understood(child: WorkerProcess | None, read: Callable[[dict[str, Any]], Iterable[T]]) -> list[T] | None:
+    """Return what the messages mean that have come in; None when the child has gone, or said what makes no sense.
+
+    :param read: says what one means.
+    """
+    messages = child.receive() if child else None
+    if messages is None or child is None:
+        return None
+    try:
+        return [one for message in messages for one in read(message)]
+    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+        child.distrust()  # the loop, which keeps the addresses, must not end with it
+        return None
+
+
+def _message(line: bytes) -> dict[str, Any]:
+    try:
+        found = json.loads(line)
+    except RecursionError:
+        raise ValueError("nested too deeply") from None
+    if not isinstance(found, dict):
+        raise ValueError("no message")
+    return found
+
+
+# The agent's end of the replicator, the process that has its hands on PostgreSQL.
+
+
+class ReplicatorDown(WorkerDown):
+    """The replicator does not run, or did not answer in time."""
+
+    code = "replicator"
+
+
+class ReplicatorProcess(WorkerProcess):
+    """Starts the replicator and talks to it. A lease that one had granted ends by itself.
+
+    :param log_level: the replicator's.
+    :param shared: whether the database is shared; it may be prepared later, and is noticed then.
+    """
+
+    MODULE = "flask_hsmx_cluster.replication"
+    NAME = "The replicator"
+    WHAT, LOOK = "The database", "See whether PostgreSQL runs."
+    Down = ReplicatorDown
+
+    def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:
+        super().__init__(log_level)
+        self.shared = shared
+
+
+# The agent's line to the process of files.
+
+
+class FilesDown(WorkerDown):
+    """The process of files does not run, or did not answer in time."""
+
+    code = "files_down"
+
+
+class FilesProcess(WorkerProcess):
+    """Starts the process of files and talks to it."""
+
+    MODULE = "flask_hsmx_cluster.files"
+    NAME = WHAT = "The process of files"
+    LOOK = "It is started again by itself; see the agent's log."
+    Down = FilesDown
+
+
+# Short-lived processes that send one message each: TLS, names and slow servers are not for the agent.
+
+
+class SenderProcess:
+    """A message on its way.
+
+    :raises OSError: the process cannot be started.
+    """
+
+    def __init__(self, target: Target, message: Message) -> None:
+        self.message = message
+        self.flaw = ""  #: once it has arrived: why perhaps not for everybody, and the remedy
+        self.later: tuple[str, ...] = ()  #: ... and the recipients for whom the server wants it later
+        self._most_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
+        asked = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._most_s - EARLIER_S}
+        self._began_at = boot_time_s()
+        self._output = _in_memory()
+        try:
+            with _in_memory() as request:  # a pipe could fill, and nobody is to wait for it
+                request.write(json.dumps(asked).encode())
+                request.seek(0)
+                self._process = subprocess.Popen(
+                    [*BARE, *worker_module.command("flask_hsmx_cluster.notify")], stdin=request, stdout=self._output,
+                    start_new_session=True,
+                )  # fmt: skip
+        except BaseException:
+            self._output.close()
+            raise
+
+    def result(self) -> tuple[bool, str] | None:
+        """Return whether the message has arrived and what the server said; None: it is still on its way."""
+        if self._process.poll() is None:
+            if boot_time_s() - self._began_at < self._most_s:
+                return None
+            self.end()
+        if self._output.closed:
+            return False, "Sending took too long."
+        with self._output:
+            self._output.seek(0)
+            return self._read(self._output.read(OUTPUT_MOST))
+
+    def wait(self) -> tuple[bool, str]:
+        """Wait for the result, and return it."""
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(self._most_s)
+        result = self.result()
+        return (False, "Sending took too long.") if result is None else result
+
+    def end(self) -> None:
+        """End the process, if it has not ended."""
+        self._process.kill()
+        self._process.wait()
+        self._output.close()
+
+    def _read(self, output: bytes) -> tuple[bool, str]:
+        try:
+            found: dict[str, Any] = json.loads(output)
+            result = found["ok"] is True, str(found["answer"])[:1000]
+            self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
+        except (ValueError, KeyError, TypeError):
+            return False, "The process that sends has failed; see the agent's log."
+        return result
+
+
+def _in_memory() -> BinaryIO:
+    """Return a file that is on no disk: a password is in what is sent."""
+    return os.fdopen(file_io.create("hsmx-cluster-notify"), "w+b")
+
+
+# Has a short-lived process look at a certificate: the agent has no TLS.
+
+
+def look(where: str) -> Certificate:
+    """Return the certificate that a server shows.
+
+    :param where: address and port.
+    :raises RequestRefused: none is seen; the message is no whole sentence.
+    """
+    host, _, port = where.rpartition(":")
+    host = host.strip("[]")
+    try:  # as long as nobody listens no process is worth its start
+        socket.create_connection((host, int(port)), CONNECT_S).close()
+    except OSError as error:
+        raise RequestRefused(f"nothing answers on {where} ({error.strerror or 'in time'})") from None
+    try:
+        done = subprocess.run(
+            [*BARE, *worker_module.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
+            input=json.dumps({"host": host, "port": int(port)}).encode(), check=False, start_new_session=True,
+        )  # fmt: skip
+        found = json.loads(done.stdout)
+        if "problem" in found:
+            raise RequestRefused(str(found["problem"])[:120])
+        return Certificate.from_dict(found["certificate"])
+    except (OSError, ValueError, KeyError, TypeError, subprocess.SubprocessError):
+        raise RequestRefused("the process that looks has failed") from None

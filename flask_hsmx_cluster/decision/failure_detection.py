@@ -1,0 +1,225 @@
+"""Failure detection: whether silence means a dead gateway, a broken guests' network, or a stall."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .events import AddressSeen, Announce, Carrier, StrangerSeen
+from .model import NEVER, Cause, CauseKind, Heartbeat, MessageType, Phase, Role
+
+if TYPE_CHECKING:
+    from .core import Core
+    from .evidence import PortEvidence
+
+#: A conflict is announced against at most this often per port, s (rule 12).
+CONFLICT_ANNOUNCE_S = 10.0
+#: The other gateway is not heard on a port for so many heartbeats, of which each path may carry every second one.
+MISSED_BEATS = 2.5
+#: The other gateway's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
+SIGNS_WITHIN_S = 3.0
+#: MACs that wait for that, per port: one is enough for an alarm, and a guest can make up any number.
+UNSIGNED_MOST = 8
+#: The dead time is longer than the longest stall seen by this factor.
+STALL_MARGIN = 1.25
+#: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow fail-overs for ever.
+STALL_REMEMBERED_S = 3600.0
+#: Settings that are about to come have come by then, s: the other gateway has 12 s for its side of a change.
+SETTINGS_EXPECTED_S = 15.0
+
+
+class Lan:
+    """Turns what is seen on the ports into evidence (:mod:`.evidence`) and health.
+
+    :param core: the brain.
+    """
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+
+    def heard(self, name: str, beat: Heartbeat) -> None:
+        """Take a message of the other gateway that came in on a port, which may be one with virtual IPs."""
+        core = self.core
+        port = core.ports.get(name)
+        if port is not None:
+            port.peer_heard_at = core.now
+            port.neighbours.met(core.now, MISSED_BEATS * core.plan.timing.interval_s)
+            port.heard(core.now)
+            index = core.plan.ports.index(name)
+            if beat.revision in core.alike and index < len(beat.ports) and beat.ports[index].peer_seen:
+                port.both_ways_at = core.now
+
+    def carrier(self, event: Carrier) -> None:
+        """Take what the kernel says of a port, or of a cable between the two."""
+        core = self.core
+        core.restart.carrier(event.port, event.up)
+        port = core.ports.get(event.port)
+        if port is not None:
+            was = port.carrier
+            port.set_carrier(event.up, core.now)
+            index = core.plan.ports.index(event.port)
+            if not event.up:
+                core.health.report(Cause(CauseKind.NO_CARRIER, index), True, core.now)
+                if was:
+                    core.send(MessageType.BEAT)
+                core.active.move_for_health()
+            elif not was and core.role is Role.ACTIVE:
+                core.do(Announce())
+        if not event.up and any(one.path.direct and one.path.port == event.port for one in core.paths.values()):
+            core.arbiter.carrier_lost()
+            if core.phase is Phase.FOLLOWING and core.passive.burst is None:
+                core.passive.begin_burst(f"the carrier of {event.port} is gone", sure=True)
+
+    def address_seen(self, event: AddressSeen) -> None:
+        """Somebody has a virtual IP: the other gateway, or a device that is neither."""
+        core = self.core
+        port = core.ports.get(event.port)
+        if port is None:
+            return
+        if event.mac == (core.peer_mac(event.port) or event.mac) and core.plan.peer:
+            port.answered(core.now)
+            if core.role is Role.ACTIVE and core.active.handover is None and not core.passive.adopting:
+                core.active.peer_holds_too(port)
+        elif not port.was_peers(event.mac, core.now):
+            if event.mac == port.conflict_mac and port.conflict(core.now):
+                port.conflict_at = core.now
+            elif len(port.unsigned) < UNSIGNED_MOST:
+                port.unsigned.setdefault(event.mac, (core.now, event.address))
+            self._name_conflicts(port)
+            if core.role is Role.ACTIVE and core.now - port.conflict_announced_at >= CONFLICT_ANNOUNCE_S:
+                port.conflict_announced_at = core.now
+                core.do(Announce())
+
+    def take_macs(self) -> None:
+        """Take the MACs that the other gateway has signed in its latest message."""
+        for port, told in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
+            if any(told.mac):
+                port.signed(told.mac, self.core.now)
+
+    def _name_conflicts(self, port: PortEvidence) -> None:
+        """Call a MAC another device's once the other gateway has had its time to sign it. Only the alarm waits."""
+        core = self.core
+        for mac, (seen_at, address) in list(port.unsigned.items()):
+            if core.now - seen_at < SIGNS_WITHIN_S and (core.peer_fresh() or core.phase is Phase.LISTENING):
+                continue
+            del port.unsigned[mac]
+            if not port.conflict(core.now):
+                core.note(
+                    "conflict",
+                    "critical",
+                    f"Another device ({mac.hex(':')}) uses {address} on {port.port}",
+                    ("its MAC is neither gateway's: it delays nothing, and is announced against",),
+                )
+            port.conflict_at, port.conflict_mac = core.now, mac
+
+    def stranger(self, event: StrangerSeen) -> None:
+        """Somebody else than the two was heard."""
+        port = self.core.ports.get(event.port)
+        if port is not None and not port.was_peers(event.mac, self.core.now):
+            port.heard_stranger(event.mac, self.core.now)
+
+    def watch_health(self) -> None:
+        """Recompute what this gateway sees of its ports for itself."""
+        core = self.core
+        for index, port in enumerate(core.ports.values()):
+            self._name_conflicts(port)
+            no_carrier = Cause(CauseKind.NO_CARRIER, index)
+            unproven = no_carrier in core.health.causes and not port.forwards()
+            core.health.report(no_carrier, not port.carrier or unproven, core.now)
+            port.watch_peer(core.now, core.plan.timing.interval_s, core.contact_since)
+            told = (
+                core.role is Role.ACTIVE
+                and core.renewed_at is not None  # the addresses may still wait for data and services
+                and core.peer is not None
+                and core.peer_fresh()
+                and index < len(core.peer_ports())
+                and core.peer_ports()[index].unseen
+                and not port.peer_was_cut_off(core.now, core.plan.timing.interval_s)
+            )
+            core.health.report(Cause(CauseKind.UNSEEN, index), told, core.now)
+
+    def heard_there_only(self) -> frozenset[Cause]:
+        """Return the address "not seen" on ports where the other gateway hears others, and this one hears nobody."""
+        told = self.core.peer_ports()
+        return frozenset(
+            Cause(CauseKind.UNSEEN, index)
+            for index, port in enumerate(self.core.ports.values())
+            if index < len(told) and told[index].strangers and not port.strangers(self.core.now)
+        )
+
+    def peer_dead_ports(self) -> list[str]:
+        """Return the ports on which guests could not reach the other gateway, which cannot know it."""
+        core = self.core
+        down_s = core.plan.timing.path_down_s  # a silence that no loss explains
+        return [name for name, port in core.ports.items() if port.others_since_peer(core.now, down_s)]
+
+    def peer_causes(self) -> frozenset[Cause]:
+        """Return how ill the other gateway is: as it says, and as is seen from here.
+
+        What is seen from here counts for nothing where only the other one reaches a reference address: others may be
+        heard here because this port is in the wrong network.
+        """
+        core = self.core
+        told = core.peer.causes if core.peer else frozenset()
+        if Cause(CauseKind.NO_REFERENCE) in core.health.causes - told:
+            return told
+        return told | {Cause(CauseKind.UNSEEN, core.plan.ports.index(name)) for name in self.peer_dead_ports()}
+
+
+# When silence is a death: not while the machine may only stand still, or has other addresses than those asked for.
+
+
+class Stalls:
+    """For how long the other gateway's whole machine has stood still.
+
+    :param core: the brain.
+    """
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.longest_s = 0.0
+        self.at = -NEVER  #: when one was seen last, boot time in s
+        self._expects_settings_until = -NEVER
+
+    def dead_time_s(self) -> float:
+        """Return how long the peer must be silent at least: longer than any stall of its machine seen (rule 11).
+
+        A lease where it has, or may have, other addresses than those that are asked for: their silence proves nothing.
+        """
+        core = self.core
+        if core.now < self._expects_settings_until:
+            return core.plan.timing.lease_s
+        if core.now - self.at > STALL_REMEMBERED_S:
+            self.longest_s = 0.0
+        if core.peer is not None and core.peer.revision not in core.alike:
+            return core.plan.timing.lease_s
+        return min(self.longest_s * STALL_MARGIN, core.plan.timing.lease_s)
+
+    def expect_settings(self) -> None:
+        """The other gateway may change its addresses from now on."""
+        self._expects_settings_until = self.core.now + SETTINGS_EXPECTED_S
+
+    def settings_are_here(self) -> None:
+        """From now on this gateway asks for those addresses, too."""
+        self._expects_settings_until = -NEVER
+
+    def watch(self, silent_s: float) -> None:
+        """The peer goes on with the same reign after a silence: if its kernel was silent too, its machine stood still.
+
+        :param silent_s: how long nothing was heard of it.
+        """
+        core = self.core
+        timing = core.plan.timing
+        stood_still = timing.suspect_s < silent_s < timing.lease_s and any(
+            port.carrier and port.unanswered >= core.questions() for port in core.ports.values()
+        )
+        if not stood_still:
+            return
+        self.at = core.now
+        if silent_s > self.longest_s:
+            self.longest_s = silent_s
+            core.note(
+                "stall",
+                "warning",
+                f"{core.plan.peer_name}'s machine stood still for {silent_s * 1000:.0f} ms",
+                (f"from now on it must be silent for {self.dead_time_s() * 1000:.0f} ms before it counts as gone",),
+            )

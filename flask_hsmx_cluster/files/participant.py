@@ -1,0 +1,68 @@
+"""Declared files at a change of role: a service finds them as the other gateway's service has left them.
+
+The process of files does the work (:mod:`.worker`). This participant gives it its place in the order.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from ..linux.clock import boot_time_s
+from ..services.orchestrator import BEFORE_MOST_S
+from ..services.participant import Transition
+
+#: A step is waited for so long, s: less than the conductor allows.
+WAITED_S = 0.45
+#: Before the addresses come it is only so long, s: guests are offline, and their logins are loaded next.
+BRIEFLY_S = 0.1
+#: So much of a hand-over's time is left for conntrackd, s. If the addresses go before its step, connections break.
+LEFT_S = 0.25
+
+
+class DeclaredFiles:
+    """The participant. Its set-up names the ``socket`` of the process of files; empty: no files are declared."""
+
+    name = "files"
+
+    def __init__(self, situation: Transition) -> None:
+        self._situation = situation
+        self._socket = ""
+
+    def configure(self, setup: Mapping[str, Any]) -> None:
+        self._socket = setup.get("socket", "")
+
+    def before_active(self) -> None:
+        """End all copying: a file that is replaced after a service has opened it would get none of its writes."""
+        self._step(b"before_active", BRIEFLY_S)
+
+    def before_passive(self) -> None:
+        """The services have ended: let their last writes reach the other gateway."""
+        left_s = self._situation.at + BEFORE_MOST_S - LEFT_S - boot_time_s()
+        self._step(b"before_passive", max(0.0, min(WAITED_S, left_s)))
+
+    def after_active(self) -> None:
+        """The addresses wait no more: make sure that copying has ended before most services start."""
+        self._step(b"before_active", WAITED_S)
+
+    def after_passive(self) -> None:
+        pass
+
+    def stop_now(self) -> None:
+        pass
+
+    def tick(self, now_s: float) -> None:
+        pass
+
+    def status(self) -> dict[str, Any]:
+        return {}
+
+    def _step(self, step: bytes, limit_s: float) -> None:
+        if self._socket:  # a process of files that is dead or hangs has an alarm of its own
+            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
+                line.settimeout(limit_s)
+                line.connect(self._socket)
+                line.send(step)
+                line.recv(1)

@@ -1,0 +1,212 @@
+"""The status of both gateways' files, and the validation of the peer's reports."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from ..errors import RequestRefused
+from .config import PATHS_MOST, TREES_MOST, is_inside
+from .ssh import public_key
+
+#: A tree that still differs after a pass is pulled again after this time, s.
+AGAIN_S = 10.0
+#: A tree differs as a matter of course for so long after a change, s. While that goes on it is pulled seldom, s.
+IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
+Paths = dict[str, list[str] | None]
+
+
+@dataclass
+class Seen:
+    """What was seen last.
+
+    :param shown: what the process said.
+    :param there: the other gateway's digests, by tree.
+    :param questions: how many deletions wait for a person there, by tree.
+    """
+
+    shown: dict[str, Any] = field(default_factory=dict)
+    there: dict[str, str] = field(default_factory=dict)
+    questions: dict[str, int] = field(default_factory=dict)
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    _equal: dict[str, bool] = field(default_factory=dict)
+    _unlike: dict[str, float] = field(default_factory=dict)
+    _alike_at: dict[str, str] = field(default_factory=dict)
+    _pulled_at: dict[str, float] = field(default_factory=dict)
+    _told_at: dict[str, float] = field(default_factory=dict)
+
+    def compared(self, equal: dict[str, bool], now: float, wall: str) -> None:
+        """Take note of a comparison.
+
+        :param now: boot time, s; ``wall``: the same for people.
+        """
+        for name, same in equal.items():
+            if same:
+                self._unlike.pop(name, None)
+                self._alike_at[name] = wall
+            else:
+                self._unlike.setdefault(name, now)
+        self._equal = dict(equal)
+
+    def changed(self, names: Iterable[str]) -> None:
+        """Take note that something changed on one gateway: whether both are alike is not known until compared."""
+        for name in names:
+            self._equal[name] = False
+
+    def told(self, names: Iterable[str], now: float) -> None:
+        """Take note that the other gateway has told of changes, which are being pulled."""
+        self._told_at.update(dict.fromkeys(names, now))
+
+    def is_alike(self, name: str) -> bool:
+        """Return whether both had the same when that was last looked at."""
+        return self._equal.get(name, False)
+
+    def unlike_since(self, name: str) -> float:
+        """Return since when a tree differs, boot time in s; infinity: it does not."""
+        return self._unlike.get(name, float("inf"))
+
+    def alike_at(self, name: str) -> str:
+        """Return when both last had the same, for people; empty: not yet."""
+        return self._alike_at.get(name, "")
+
+    def may_pull(self, name: str, now: float) -> bool:
+        """Return whether it is time to pull a tree that differs once more, and take note that it is pulled."""
+        pulled_at = self._pulled_at.get(name, float("-inf"))
+        in_flux = now - self._told_at.get(name, float("-inf")) < IN_FLUX_S
+        if now - pulled_at < AGAIN_S or (in_flux and now - max(pulled_at, self.unlike_since(name)) < IN_FLUX_AGAIN_S):
+            return False
+        self._pulled_at[name] = now
+        return True
+
+
+def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[str, Any]:
+    """Return how a tree stands.
+
+    Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
+    (an operator, on the other gateway), ``failed``, ``behind``, ``absent`` (here), ``undeclared`` (there) or
+    ``waiting`` (nothing is known of the other gateway yet).
+    """
+    here = seen.shown.get("trees", {}).get(name)
+    result = seen.shown.get("results", {}).get(name) or {}
+    progress = seen.shown.get("progress") or {}
+    passive = role == "passive"
+    error, remedy = result.get("error", ""), result.get("remedy", "")
+    if not error and result.get("partly") and not seen.is_alike(name):
+        error, remedy = result["partly"], "Let the agent's user read and write them; see docs/files.md."
+    if here is None:
+        state = "waiting"
+    elif not here["digest"]:
+        state = "absent"
+    elif not seen.there:
+        state = "waiting"
+    elif name not in seen.there:
+        state = "undeclared"
+    elif passive and progress.get("tree") == name:
+        state = "copying"
+    elif passive and result.get("asks"):
+        state = "asks"
+    elif passive and error:
+        state = "failed"
+    elif role == "active" and seen.questions.get(name):
+        state = "asks_there"
+    else:
+        state = "synchronised" if seen.is_alike(name) else "behind"
+    return {
+        "name": name,
+        "path": path,
+        "state": state,
+        "files": here["files"] if here else 0,
+        "size": here["size"] if here else 0,
+        "left_out": here["left_out"] if here else 0,
+        "unreadable": list(here["unreadable"]) if here else [],
+        "unreadable_count": here["unreadable_count"] if here else 0,
+        "alike_at": seen.alike_at(name),
+        "asks": result.get("asks", 0) if passive else seen.questions.get(name, 0) if role == "active" else 0,
+        "of": result.get("of", 0),
+        "examples": list(result.get("examples", ())) if passive else [],
+        "error": error if passive else "",
+        "remedy": remedy if passive else "",
+        "aside": result.get("aside", "") if passive else "",
+        "last": {
+            "ago_s": round(now - result["at"], 1), "seconds": round(result["seconds"], 3), "files": result["files"],
+            "size": result["size"], "deleted": result["deleted"], "whole": result["whole"], "host": result["host"],
+        } if passive and result.get("at") else None,
+    }  # fmt: skip
+
+
+# What the other gateway tells of its files: taken only in the form in which it is used.
+# Each function raises :class:`~flask_hsmx_cluster.errors.RequestRefused` for anything else.
+
+
+def facts(told: Any) -> dict[str, str]:
+    """Return its keys: ``key``, ``host_key`` (may be empty) and ``secret``."""
+    try:
+        host_key = told["host_key"]
+        found = {
+            "key": public_key(told["key"]),
+            "host_key": public_key(host_key) if host_key else "",
+            "secret": told["secret"],
+        }
+    except (KeyError, TypeError):
+        raise _unreadable() from None
+    if not isinstance(found["secret"], str) or not re.fullmatch("[0-9a-f]{32,128}", found["secret"], re.ASCII):
+        raise _unreadable()
+    return found
+
+
+def changes(told: Any) -> tuple[str, int, Paths]:
+    """Return incarnation, revision, and what has changed by tree; a path that leads out of its tree stands for all."""
+    try:
+        incarnation, revision, trees = told["incarnation"], told["revision"], told["trees"]
+        fits = len(trees) <= TREES_MOST and type(revision) is int and isinstance(incarnation, str)
+        found = {_name(name): _paths(paths) for name, paths in trees.items()}
+    except (KeyError, TypeError, AttributeError):
+        fits, found = False, {}
+    if not fits or len(incarnation) > 64:
+        raise _unreadable()
+    return incarnation, revision, found
+
+
+def trees(told: Any) -> dict[str, str]:
+    """Return the digest of each of its trees, by name; an empty one: it cannot be read there."""
+    try:
+        found = {_name(name): digest for name, digest in told.items()}
+        fits = len(found) <= TREES_MOST and all(
+            isinstance(digest, str) and re.fullmatch("([0-9a-f]{64})?", digest, re.ASCII) for digest in found.values()
+        )
+    except (TypeError, AttributeError):
+        fits, found = False, {}
+    if not fits:
+        raise _unreadable()
+    return found
+
+
+def questions(told: Any) -> dict[str, int]:
+    """Return how many deletions wait for a person there, by tree; of a gateway that does not tell it, none."""
+    try:
+        found = {_name(name): count for name, count in (told or {}).items()}
+        fits = len(found) <= TREES_MOST and all(type(count) is int and 0 < count < 2**31 for count in found.values())
+    except (TypeError, AttributeError):
+        fits, found = False, {}
+    if not fits:
+        raise _unreadable()
+    return found
+
+
+def _name(name: Any) -> str:
+    if not isinstance(name, str) or len(name) > 32:
+        raise _unreadable()
+    return name
+
+
+def _paths(paths: Any) -> list[str] | None:
+    if isinstance(paths, list) and len(paths) <= PATHS_MOST and all(map(is_inside, paths)):
+        return paths
+    return None
+
+
+def _unreadable() -> RequestRefused:
+    return RequestRefused("What the other gateway says of its files cannot be read.", "Are both gateways up to date?")

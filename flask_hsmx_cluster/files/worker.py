@@ -1,0 +1,281 @@
+"""The file worker: watches the declared directories, digests them, and pulls from the active gateway.
+
+It is asked on the patient line. On the prompt one it says at once what has changed, and that a pass has ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import logging
+import os
+import secrets
+import shutil
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from ..errors import ClusterError
+from ..linux.clock import boot_time_s
+from ..worker import AgentSocket, lines_to_agent
+from .config import STEPS_SOCKET, Files, tellable
+from .puller import PASSES_AT_ONCE, Puller
+from .rsync import Source, daemon
+from .ssh import remote_shell
+from .state_files import PeerKeys, StateFiles
+from .tracker import Tracker
+
+log = logging.getLogger(__name__)
+Steps = Mapping[bytes, Callable[[], None]]
+#: Two changes are told at least so far apart, s: the other agent takes 50 requests a second.
+TOLD_APART_S = 0.04
+#: A hand-over waits so long at most for the trees that have changed of late, s. Older differences are no last writes.
+LAST_WRITES_S, OF_LATE_S = 0.4, 2.0
+#: Files are read in the background, beside a heartbeat.
+NICENESS = 5
+#: A daemon that has not ended by then is ended by force, s.
+ENDS_WITHIN_S = 2.0
+_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
+_CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
+
+
+# The socket at which the process of services asks for a step of a change of role. It is closed when that is done.
+
+
+def offer(path: Path, steps: Steps) -> None:
+    """Carry out steps by their names from now on.
+
+    :param path: in a directory that only the agent's user may enter.
+    """
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    try:
+        path.unlink(missing_ok=True)
+        listener.bind(str(path))
+        listener.listen()
+    except OSError as error:
+        listener.close()
+        log.warning("A hand-over will not wait for files: %s cannot be made (%s)", path, error)
+    else:
+        threading.Thread(target=_serve, args=(listener, steps), name="steps", daemon=True).start()
+
+
+def _serve(listener: socket.socket, steps: Steps) -> None:
+    while True:
+        line, _ = listener.accept()
+        with line, suppress(OSError):
+            if step := steps.get(line.recv(64)):
+                step()
+
+
+class FilesWorker:
+    """Serves the agent until it goes."""
+
+    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
+        self._prompt, self._patient = prompt, patient
+        self._incarnation = secrets.token_hex(8)
+        self._lock = threading.Lock()
+        self._revision = 0
+        self._told_at: dict[str, float] = {}  # by tree
+        self._there: dict[str, str] = {}  # the passive gateway's digests
+        self._compared = threading.Condition()
+        self._files: Files | None = None
+        self._trackers: dict[str, Tracker] = {}
+        self._places: StateFiles | None = None
+        self._puller: Puller | None = None
+        self._setup: dict[str, Any] = {}
+        self._daemons: dict[str, subprocess.Popen[bytes]] = {}
+
+    def run(self) -> None:
+        """Serve until the agent has closed its lines."""
+        while (message := self._patient.read()) is not None:
+            self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
+
+    def _carry_out(self, message: Mapping[str, Any]) -> dict[str, Any]:
+        verbs: dict[str, Callable[..., dict[str, Any]]] = {
+            "configure": self._configure, "look": self._look, "pull": self._pull, "allow": self._allow,
+            "forget": self._forget,
+        }
+        try:
+            return {"ok": True, "result": verbs[message["verb"]](**message["arguments"])}
+        except ClusterError as error:
+            return {"ok": False, "error": error.as_dict()}
+        except Exception as error:
+            log.exception("%s failed", message["verb"])
+            return {"ok": False, "error": ClusterError(f"{message['verb']}: {error}"[:300]).as_dict()}
+
+    # -- verbs ------------------------------------------------------------------------------------------------
+
+    def _configure(
+        self, files: str, state_dir: str, role: str, way: str, own: list[str], peer: dict[str, Any]
+    ) -> dict[str, Any]:
+        """Take over what is declared, the role, the way to travel and what the other gateway told.
+
+        :param own: this gateway's addresses of the links.
+        """
+        declared = Files.from_json(files)
+        told = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
+        rsync = shutil.which("rsync")
+        if rsync is None:
+            raise ClusterError("rsync is not installed: files are not copied.", "Install rsync.")
+        self._places = self._places or StateFiles(state_dir)
+        key, secret = self._places.make_keys()
+        self._places.write(declared.trees, told, declared.ssh_port, way == "ssh", rsync)
+        if self._puller is None:
+            self._puller = Puller(rsync, self._places, self._files_here, self._pulled)
+            for _ in range(PASSES_AT_ONCE):
+                threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
+            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
+            offer(self._places.home / STEPS_SOCKET, offered)
+        self._setup = {"way": way, "role": role}
+        if declared != self._files:
+            self._track(declared, self._places)
+        for tracker in self._trackers.values():
+            tracker.polls = role == "active"
+        self._puller.configure(declared.trees, role == "passive")
+        self._keep_daemons(rsync, own if way == "rsync" and told.addresses else [], declared.rsync_port)
+        return {"key": key, "secret": secret}
+
+    def _forget(self, state_dir: str) -> dict[str, Any]:
+        """Let nobody in any more: this gateway is in no cluster."""
+        self._keep_daemons("", [], 0)
+        if self._puller is not None:
+            self._puller.configure((), passive=False)
+        StateFiles(state_dir).forget()
+        return {}
+
+    def _keep_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
+        for address in [*self._daemons]:
+            if address not in addresses or self._daemons[address].poll() is not None:
+                former = self._daemons.pop(address)
+                former.terminate()
+                try:
+                    former.wait(ENDS_WITHIN_S)
+                except subprocess.TimeoutExpired:
+                    former.kill()
+                    former.wait()
+        for address in addresses:
+            if address not in self._daemons and self._places is not None:
+                argv = daemon(rsync, str(self._places.serve_configuration(True)), address, port)
+                self._daemons[address] = subprocess.Popen(
+                    ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
+                )
+
+    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
+        """Return how everything stands.
+
+        :param there: the digests that the other gateway has just told.
+        """
+        if there is not None:
+            with self._compared:
+                self._there = there
+                self._compared.notify_all()
+        known = all(one.known.is_set() for one in self._trackers.values())  # one that is missing would seem undeclared
+        return {
+            "incarnation": self._incarnation,
+            "revision": self._revision,
+            "trees": {name: asdict(one.summary) for name, one in self._trackers.items() if known},
+            "unwatched": sum(one.unwatched for one in self._trackers.values()),
+            "now": boot_time_s(),
+            **(self._puller.as_dict() if self._puller else {}),
+        }
+
+    def _pull(
+        self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
+    ) -> dict[str, Any]:
+        """Pull soon.
+
+        :param routes: own and the other gateway's address of each link, the best first.
+        """
+        if self._puller is None or self._places is None or self._files is None:
+            raise ClusterError("Files are not set up yet.")
+        files, directory = self._files, str(self._places.directory)
+        ssh = shutil.which("ssh")
+        sources = []
+        for local, host in routes:
+            if self._setup["way"] == "ssh":
+                if ssh is None:
+                    raise ClusterError("ssh is not installed: files are not copied.", "Install openssh-client.")
+                sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
+            else:
+                password = str(self._places.password)
+                sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
+        self._puller.want(sources, trees, repair)
+        return {}
+
+    def _allow(self, tree: str, deletions: int) -> dict[str, Any]:
+        if self._puller is not None:
+            self._puller.allow(tree, deletions)
+        return {}
+
+    # -- what is here -----------------------------------------------------------------------------------------
+
+    def _track(self, files: Files, places: StateFiles) -> None:
+        trackers = {tree.name: Tracker(tree, places, self._say) for tree in files.trees}
+        for former in self._trackers.values():
+            former.end()
+        self._files, self._trackers = files, trackers
+        for tracker in trackers.values():
+            threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
+
+    def _files_here(self, tree: str) -> int:
+        """Return how many files a tree has here; until it has been read it is waited."""
+        tracker = self._trackers[tree]
+        tracker.known.wait()
+        return tracker.summary.files
+
+    def _pulled(self, tree: str) -> None:
+        if tracker := self._trackers.get(tree):  # what came is noted before it is said that it has come
+            tracker.catch_up(boot_time_s())
+        self._tell(event="pulled", tree=tree)
+
+    def _deliver(self) -> None:
+        """Tell of the last writes at once, and wait a moment until the other gateway has them."""
+        began, trackers = boot_time_s(), self._trackers
+        for tracker in trackers.values():
+            tracker.catch_up(began)
+        late = [name for name in trackers if began - self._told_at.get(name, float("-inf")) < OF_LATE_S]
+
+        def delivered() -> bool:
+            return all(self._there.get(name) == trackers[name].summary.digest for name in late)
+
+        with self._compared:
+            if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
+                log.info("The hand-over goes on before the last writes to the files %s are confirmed", ", ".join(late))
+
+    def _say(self, tree: str, paths: set[bytes] | None) -> None:
+        with self._lock:
+            self._revision += 1
+            if self._setup["role"] == "active":
+                time.sleep(max(0.0, max(self._told_at.values(), default=0.0) + TOLD_APART_S - boot_time_s()))
+                self._told_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
+                self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+
+    def _tell(self, **message: Any) -> None:
+        with contextlib.suppress(OSError):  # the agent has gone: whoever reads notices
+            self._prompt.write(message)
+
+
+def _track_or_end(tracker: Tracker) -> None:
+    """Follow a tree; without that nothing of what is told would be true, so the agent is to start another process."""
+    try:
+        tracker.run()
+    except BaseException:
+        log.exception("The files cannot be watched any more")
+        os._exit(1)
+
+
+def main() -> None:
+    lines = lines_to_agent()
+    os.umask(0o002)  # the firmware's user shares the group, and is to change what has come
+    os.nice(NICENESS)
+    libc = ctypes.CDLL(None)
+    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # neither rsync nor ssh needs the agent's
+        libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
+    FilesWorker(*lines).run()
+    os._exit(0)

@@ -1,0 +1,175 @@
+"""Gratuitous ARP and neighbour advertisements for shared addresses: built once, sent in portions."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from ..decision.model import NEVER
+from ..linux.frames import FrameRequest, Frames, build_frames
+from ..linux.ports import Port, forwards
+from . import topology
+from .topology import Membership
+
+#: Frames of a portion, and the time between two portions, s: after a take-over (a portion takes 2 ms), and for
+#: repetitions.
+AT_ONCE, AT_ONCE_S = 250, 0.001
+AGAIN, AGAIN_S = 20, 0.02
+#: A full queue is asked again after this time, s.
+FULL_S = 0.005
+
+
+@dataclass(frozen=True)
+class PortFrames:
+    """What is sent on one port.
+
+    :param addresses: for each virtual IP and network its frames.
+    :param probes: ask for the addresses by which the port is watched.
+    :param references: ask for the reference addresses.
+    :param aliases: for each IP alias its frames.
+    """
+
+    addresses: list[Frames] = field(default_factory=list)
+    probes: list[bytes] = field(default_factory=list)
+    references: list[bytes] = field(default_factory=list)
+    aliases: list[Frames] = field(default_factory=list)
+
+
+class FrameBook:
+    """Builds frames and remembers them. Building takes 0.5 s and more, so never on the loop's thread."""
+
+    def __init__(self) -> None:
+        self._known: dict[FrameRequest, Frames] = {}
+
+    def frames(self, requests: list[FrameRequest]) -> list[Frames]:
+        """Return the frames for each request.
+
+        :raises NetworkError: scapy could not build them.
+        """
+        new = [one for one in dict.fromkeys(requests) if one not in self._known]
+        if new:
+            self._known.update(zip(new, build_frames(new), strict=True))
+        return [self._known[one] for one in requests]
+
+    def build(self, membership: Membership, ports: dict[str, Port]) -> dict[str, PortFrames]:
+        """Return the frames of every port with a shared address, or with a reference in its networks.
+
+        :raises NetworkError: scapy could not build them.
+        """
+        by_port = topology.shared_by_port(membership.settings)
+        watched = topology.watched_of(membership.settings)
+        asked = topology.asked_of(membership.settings, ports)
+        wanted: dict[str, tuple[list[FrameRequest], ...]] = {}
+        for name in {**by_port, **asked}:
+            if name not in ports:
+                continue
+            ask = _Requests(membership, ports[name])
+            few = [ask.frames(one) for one in by_port.get(name, ()) if not one.alias]
+            many = [ask.frames(one) for one in by_port.get(name, ()) if one.alias]
+            probes = [ask.frames(one) for one in watched.get(name, ())]
+            references = [FrameRequest(one, ports[name].mac) for one in asked.get(name, ())]
+            wanted[name] = (few, probes, references, many)
+        self.frames([one for groups in wanted.values() for group in groups for one in group])
+        return {
+            name: PortFrames(
+                self.frames(few),
+                [one.probe for one in self.frames(probes)],
+                [one.probe for one in self.frames(references)],
+                self.frames(many),
+            )
+            for name, (few, probes, references, many) in wanted.items()
+        }
+
+
+class _Requests:
+    """Asks for the frames of one port."""
+
+    def __init__(self, membership: Membership, port: Port) -> None:
+        self._membership, self._port = membership, port
+        self._virtual = topology.virtual_mac_of(membership.settings, port.name)
+        # Guests who are told that their router is none forget it; where it is advertised, the advertisement says so.
+        advertised = port.name in topology.advertised_of(membership.settings)
+        self._router = advertised or bool(forwards(port.name, 6))
+
+    def frames(self, one: topology.PlannedAddress) -> FrameRequest:
+        mac = self._virtual if one.virtual_mac else self._port.mac
+        router = one.address.version == 6 and self._router
+        return FrameRequest(str(one.address.ip), mac, router, self._port.mac)
+
+
+# Announces shared addresses: the few at once, many aliases in small portions between two turns of the loop.
+# A switch or wireless controller that is flooded drops frames, or disables the port (rule 12), and the loop must not
+# miss a heartbeat. So the aliases go out a portion at a time, first each one's first form, so that the last of a
+# thousand is not behind the second form of all others.
+
+
+class Sender(Protocol):
+    """Sends frames on ports; False where a port's queue is full."""
+
+    def send(self, port: str, frame: bytes) -> bool: ...
+
+    def close(self) -> None: ...
+
+
+class Announcer:
+    """What is still to be announced. Lives on the loop's thread."""
+
+    def __init__(self, sender: Sender) -> None:
+        self._sender = sender
+        self._waiting: deque[tuple[str, bytes]] = deque()
+        self._portion, self._every_s = AT_ONCE, AT_ONCE_S
+        self._due = NEVER
+
+    def announce(
+        self, frames: Mapping[str, PortFrames], neighbours: Mapping[str, Sequence[bytes]], again: bool, now: float
+    ) -> None:
+        """Announce virtual IPs and networks now, and aliases from now on.
+
+        :param frames: by port.
+        :param neighbours: MACs that are told by unicast, too, by port.
+        :param again: a repetition: aliases take their time.
+        """
+        for port, one in frames.items():
+            for built in one.addresses:
+                for frame in built.announcements:
+                    self._sender.send(port, frame)
+                for mac in neighbours.get(port, ()):
+                    self._sender.send(port, mac + built.announcements[-1][6:])
+        aliases = [(port, built.announcements) for port, one in frames.items() for built in one.aliases]
+        if again and self._waiting:
+            return  # the first round is not over yet
+        forms = max((len(announcements) for _port, announcements in aliases), default=0)
+        self._waiting = deque(
+            (port, announcements[form])
+            for form in range(forms) for port, announcements in aliases if form < len(announcements)
+        )
+        self._portion, self._every_s = (AGAIN, AGAIN_S) if again else (AT_ONCE, AT_ONCE_S)
+        self._due = now if self._waiting else NEVER
+        self.step(now)
+
+    def step(self, now: float) -> None:
+        """Send the next portion, if it is due."""
+        if now < self._due:
+            return
+        self._due = now + self._every_s
+        for _ in range(min(self._portion, len(self._waiting))):
+            if not self._sender.send(*self._waiting[0]):
+                self._due = now + FULL_S
+                return
+            self._waiting.popleft()
+        if not self._waiting:
+            self._due = NEVER
+
+    def stop(self) -> None:
+        """Announce nothing any more: the addresses are the other gateway's."""
+        self._waiting.clear()
+        self._due = NEVER
+
+    def deadline(self) -> float:
+        """Return the boot time at which the next portion is due, s."""
+        return self._due
+
+    def close(self) -> None:
+        self._sender.close()

@@ -1,0 +1,436 @@
+"""The heartbeat datagram, signed with HMAC-SHA-256 and safe against replay, and the eviction notice.
+
+Every agent start draws a random *incarnation*; messages of one incarnation count up over all paths. A message of an
+incarnation that we do not know is believed only once it answers a challenge that we drew ourselves, so a
+recording of an earlier run is worth nothing. The same challenge tells a recording of ourselves from a *clone*, a
+machine that uses our own node id at this moment. Layout (big endian)::
+
+    "HX" version key_id cluster:8 sender:16 incarnation:8 counter:8 path:1 challenge:8 response:8 echo:8 echo_age_us:4
+    kind role motive flags term:8 reign:16 lease_left_ms:4 position:8 revision:4 causes:1 ports:1
+    causes x (kind port)   ports x (mac:6 flags:1)   hmac:32
+"""
+
+from __future__ import annotations
+
+import hmac
+import struct
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from functools import lru_cache
+from typing import NamedTuple
+
+from ..decision.model import (
+    MOST_TERM,
+    ArbiterUse,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    PortReport,
+    Role,
+    Term,
+)
+
+VERSION = 1
+_HEADER = struct.Struct("!2sBB8s16s8sQB8s8sQI")
+_BODY = struct.Struct("!BBBBQ16sIQIBB")
+_CAUSE = struct.Struct("!BB")
+_PORT = struct.Struct("!6sB")
+_CAUSE_KINDS = frozenset(CauseKind)
+_MAC_SIZE = 32
+_LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED, _FORWARDS = 1, 2, 4, 8, 16, 32, 64, 128
+_CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED, _REPLIES, _MUTE = 1, 2, 4, 8, 16, 32, 64, 128
+MOST_CAUSES = 16
+MOST_PORTS = 8
+LONGEST = _HEADER.size + _BODY.size + MOST_CAUSES * _CAUSE.size + MOST_PORTS * _PORT.size + _MAC_SIZE
+SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
+#: Send times kept per path to tell round trips.
+_RTT_RING = 64
+#: What takes longer than this is no round trip but a stall, s.
+_RTT_MOST_S = 0.25
+_MAGIC = b"HXD"
+_ANSWER = struct.Struct("!3sB8s8s")
+_SIZE = _ANSWER.size + 32
+#: It is said at most this often on a path, s: a recording of old heartbeats must not make us flood the network.
+EVERY_S = 1.0
+
+
+class DropReason(Enum):
+    """Why a datagram was refused."""
+
+    MALFORMED = "refused_malformed"
+    VERSION = "refused_version"
+    OTHER_CLUSTER = "refused_other_cluster"
+    UNKNOWN_KEY = "refused_unknown_key"
+    BAD_SIGNATURE = "refused_bad_signature"
+    STRANGER = "refused_stranger"
+    CLONE = "refused_clone"
+    REPLAY = "refused_replay"
+    UNPROVEN = "refused_unproven"  #: a new incarnation that has not answered our challenge yet
+
+
+class Received(NamedTuple):
+    """A datagram that passed every check."""
+
+    beat: Heartbeat
+    rtt_s: float | None
+    #: when the message of ours that it echoes was sent, boot time in s, as far back as is kept
+    echo_at: float | None = None
+    #: a later message was heard before, on another path: this one shows that its path works, nothing more
+    stale: bool = False
+
+
+@dataclass(frozen=True)
+class Clone:
+    """A signed datagram with our own node id and another incarnation.
+
+    :param challenge: what it wants answered as a proof that we are alive.
+    :param proven: it answers our own present challenge: another machine is alive, this is no recording.
+    """
+
+    challenge: bytes
+    proven: bool
+
+
+@dataclass
+class _PathState:
+    heard: int = 0
+    heard_at: float = 0.0
+    #: the challenge heard last; per path, so that a recording played on one does not spoil the proof on another
+    response: bytes = bytes(8)
+    sent: OrderedDict[int, float] = field(default_factory=OrderedDict)
+
+
+@lru_cache(maxsize=8)  # OpenSSL takes longer to set a key up than to sign
+def _keyed(key: bytes) -> hmac.HMAC:
+    return hmac.new(key, digestmod="sha256")
+
+
+def _signature(key: bytes, data: bytes) -> bytes:
+    signer = _keyed(key).copy()
+    signer.update(data)
+    return signer.digest()
+
+
+def is_signed(data: bytes, key: bytes) -> bool:
+    """Return whether a datagram ends with its HMAC under a key."""
+    return hmac.compare_digest(_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
+
+
+def origin(data: bytes) -> tuple[int, bytes, bytes] | None:
+    """Return what a heartbeat says of itself, unchecked: key id, cluster, incarnation. None: it is no heartbeat."""
+    if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
+        return None
+    _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(data)
+    return key_id, cluster, incarnation
+
+
+def path_tag(kind: str, port_index: int = 0) -> int:
+    """Return the byte that names a path in a datagram; the same on both gateways."""
+    return {"sync": 1, "backup": 2, "service": 3, "ethernet": 16 + port_index}[kind]
+
+
+class Codec:
+    """Signs what goes out, checks what comes in.
+
+    :param cluster: 8 bytes that tell clusters apart, in the clear.
+    :param node: own node id, 16 bytes.
+    :param peer: the other gateway's, 16 bytes, or b"" while there is none.
+    :param keys: key id to 32-byte secret; ``signing`` names the one that signs, all verify.
+    :param incarnation: 8 random bytes of this agent start.
+    :param challenges: draws 8 random bytes.
+    """
+
+    def __init__(
+        self,
+        cluster: bytes,
+        node: bytes,
+        peer: bytes,
+        keys: dict[int, bytes],
+        signing: int,
+        incarnation: bytes,
+        challenges: Challenges,
+    ) -> None:
+        self.cluster, self.node, self.peer = cluster, node, peer
+        self.keys, self.signing = keys, signing
+        self.incarnation = incarnation
+        self.counters: Counter[str] = Counter()
+        self._challenges = challenges
+        self._challenge = challenges.draw()
+        self._peer_incarnation: bytes | None = None
+        self._paths = defaultdict[int, _PathState](_PathState)
+        self._counter = 0
+        self._newest = 0
+        self._packed: tuple[Heartbeat | None, bytes] = (None, b"")
+
+    def encode(self, beat: Heartbeat, tag: int, now: float, response: bytes | None = None) -> bytes:
+        """Return the datagram for one path.
+
+        :param response: the challenge to answer, if it is not the peer's but a clone's.
+        """
+        path = self._paths[tag]
+        self._counter += 1
+        path.sent[self._counter] = now
+        if len(path.sent) > _RTT_RING:
+            path.sent.popitem(last=False)
+        age_us = min(int((now - path.heard_at) * 1e6), 0xFFFFFFFF) if path.heard else 0
+        if beat is not self._packed[0]:
+            self._packed = (beat, _pack_body(beat))  # once for all paths of a volley
+        data = (
+            _HEADER.pack(
+                b"HX",
+                VERSION,
+                self.signing,
+                self.cluster,
+                self.node,
+                self.incarnation,
+                self._counter,
+                tag,
+                self._challenge,
+                path.response if response is None else response,
+                path.heard,
+                age_us,
+            )
+            + self._packed[1]
+        )
+        self.counters["sent"] += 1
+        return data + _signature(self.keys[self.signing], data)
+
+    def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
+        """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
+        found = self._check(data, tag, now)
+        match found:
+            case Received():
+                self.counters["received"] += 1
+            case Clone():
+                self.counters[DropReason.CLONE.value] += 1
+            case DropReason():
+                self.counters[found.value] += 1
+        return found
+
+    def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
+        if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
+            return DropReason.MALFORMED
+        (
+            _magic,
+            version,
+            key_id,
+            cluster,
+            sender,
+            incarnation,
+            counter,
+            path_tag_,
+            challenge,
+            response,
+            echo,
+            echo_age_us,
+        ) = _HEADER.unpack_from(data)
+        if version != VERSION:
+            return DropReason.VERSION
+        if cluster != self.cluster:
+            return DropReason.OTHER_CLUSTER
+        key = self.keys.get(key_id)
+        if key is None:
+            return DropReason.UNKNOWN_KEY
+        if not is_signed(data, key):
+            return DropReason.BAD_SIGNATURE
+        if sender == self.node:
+            if incarnation == self.incarnation:
+                return DropReason.REPLAY
+            return self._check_clone(challenge, response, path_tag_ == tag)
+        if sender != self.peer or path_tag_ != tag:
+            return DropReason.STRANGER
+        beat = _parse_body(data[_HEADER.size : -_MAC_SIZE])
+        if beat is None:
+            return DropReason.MALFORMED
+        path = self._paths[tag]
+        if incarnation != self._peer_incarnation:
+            path.response = challenge
+            if response != self._challenge:
+                return DropReason.UNPROVEN
+            self._accept(incarnation)
+        elif counter <= path.heard:
+            return DropReason.REPLAY
+        path.response = challenge
+        path.heard, path.heard_at = counter, now
+        sent = path.sent.get(echo)
+        rtt = now - sent - echo_age_us / 1e6 if sent is not None else None
+        stale, self._newest = counter < self._newest, max(counter, self._newest)
+        return Received(beat, rtt if rtt is not None and 0 <= rtt < _RTT_MOST_S else None, sent, stale)
+
+    def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
+        """A proof is worth something once: after it we draw another challenge, or a recording of it would count."""
+        proven = own_path and response == self._challenge
+        if proven:
+            self._challenge = self._challenges.draw()
+        return Clone(challenge, proven)
+
+    def _accept(self, incarnation: bytes) -> None:
+        self._peer_incarnation = incarnation
+        self._challenge = self._challenges.draw()
+        self._newest = 0
+        for path in self._paths.values():
+            path.heard, path.heard_at = 0, 0.0
+
+
+class Challenges:
+    """Draws the random bytes of challenges; in its own class so that a simulation can hand in its own."""
+
+    def draw(self) -> bytes:
+        import secrets
+
+        return secrets.token_bytes(8)
+
+
+def _node_bytes(node: str) -> bytes:
+    return bytes.fromhex(node) if node else bytes(16)
+
+
+def _pack_body(beat: Heartbeat) -> bytes:
+    flags = (
+        _LISTENING * beat.listening
+        | _MAINTENANCE * beat.maintenance
+        | _SERVED * beat.served
+        | _SPREAD * beat.spread
+        | _SYNCHRONOUS * beat.synchronous
+        | _ARBITER * (beat.arbiter is not ArbiterUse.NONE)
+        | _FORWARDS * beat.forwards
+        | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
+    )
+    causes = sorted(beat.causes)[:MOST_CAUSES]
+    parts = [
+        _BODY.pack(
+            beat.kind,
+            beat.role,
+            beat.motive,
+            flags,
+            beat.term.counter,
+            _node_bytes(beat.term.node),
+            beat.lease_left_ms,
+            beat.position,
+            beat.revision,
+            len(causes),
+            len(beat.ports),
+        ),
+        *(_CAUSE.pack(cause.kind, cause.port) for cause in causes),
+        *(
+            _PORT.pack(
+                port.mac,
+                _CARRIER * port.carrier
+                | _HOLDS * port.holds
+                | _STRANGERS * port.strangers
+                | _PEER_SEEN * port.peer_seen
+                | _UNSEEN * port.unseen
+                | _ANSWERED * port.answered
+                | _REPLIES * port.replies
+                | _MUTE * port.mute,
+            )
+            for port in beat.ports
+        ),
+    ]
+    return b"".join(parts)
+
+
+@lru_cache(maxsize=8)  # a volley brings the same body over every path; only signed bodies get here
+def _parse_body(body: bytes) -> Heartbeat | None:
+    (kind, role, motive, flags, term, reign, lease_left_ms, position, revision, causes, ports) = _BODY.unpack_from(body)
+    start = _BODY.size
+    if term > MOST_TERM or causes > MOST_CAUSES or ports > MOST_PORTS:
+        return None
+    if len(body) != start + causes * _CAUSE.size + ports * _PORT.size:
+        return None
+    try:
+        return Heartbeat(
+            kind=MessageType(kind),
+            role=Role(role),
+            motive=HandoverReason(motive),
+            term=Term(term, reign.hex() if any(reign) else ""),
+            listening=bool(flags & _LISTENING),
+            maintenance=bool(flags & _MAINTENANCE),
+            served=bool(flags & _SERVED),
+            spread=bool(flags & _SPREAD),
+            forwards=bool(flags & _FORWARDS),
+            synchronous=bool(flags & _SYNCHRONOUS),
+            lease_left_ms=lease_left_ms,
+            position=position,
+            revision=revision,
+            arbiter=ArbiterUse.NONE
+            if not flags & _ARBITER
+            else ArbiterUse.REQUIRED if flags & _REQUIRED else ArbiterUse.ASKED,
+            causes=frozenset(
+                Cause(CauseKind(cause), port)
+                for cause, port in (_CAUSE.unpack_from(body, start + i * _CAUSE.size) for i in range(causes))
+                if cause in _CAUSE_KINDS  # a later version may know more of them
+            ),
+            ports=tuple(
+                PortReport(
+                    mac,
+                    bool(bits & _CARRIER),
+                    bool(bits & _HOLDS),
+                    bool(bits & _STRANGERS),
+                    bool(bits & _PEER_SEEN),
+                    bool(bits & _UNSEEN),
+                    bool(bits & _ANSWERED),
+                    bool(bits & _REPLIES),
+                    bool(bits & _MUTE),
+                )
+                for mac, bits in (
+                    _PORT.unpack_from(body, start + causes * _CAUSE.size + i * _PORT.size) for i in range(ports)
+                )
+            ),
+        )
+    except ValueError:  # a kind, role, motive or cause of a later version
+        return None
+
+
+# A gateway that was replaced is told so wherever its heartbeats are heard: it signs with a key that is retired.
+# It may have no other way to find out: a new gateway has its place on the cables. The answer is signed with the retired
+# key, too, as only a gateway does that has a newer one, and is for the run of the agent that is heard: a recording of
+# it is worth nothing later. Layout::
+#     "HXD" key_id cluster:8 incarnation:8 hmac:32
+
+
+class EvictionNotice:
+    """Says it to others, and hears it.
+
+    :param cluster: 8 bytes that tell clusters apart, in the clear.
+    :param keys: the keys in force, key id to secret.
+    :param retired: those that the cluster had before.
+    """
+
+    def __init__(self, cluster: bytes, keys: Mapping[int, bytes], retired: Mapping[int, bytes]) -> None:
+        self._cluster, self._keys, self._retired = cluster, keys, retired
+        self._said_at: dict[str, float] = {}
+
+    def answer(self, heartbeat: bytes, path: str, now: float) -> bytes | None:
+        """Return what a refused heartbeat is answered with: nothing, unless its gateway was replaced.
+
+        :param path: name of the path, or port, over which it came.
+        :param now: boot time, s.
+        """
+        if not self._retired or now - self._said_at.get(path, float("-inf")) < EVERY_S:
+            return None
+        if (found := origin(heartbeat)) is None:
+            return None
+        key_id, cluster, incarnation = found
+        key = self._retired.get(key_id)
+        if key is None or cluster != self._cluster or not is_signed(heartbeat, key):
+            return None
+        self._said_at[path] = now
+        said = _ANSWER.pack(_MAGIC, key_id, cluster, incarnation)
+        return said + hmac.digest(key, said, "sha256")
+
+    def heard(self, data: bytes, incarnation: bytes) -> bool:
+        """Return whether a refused datagram says that the cluster goes on without this gateway.
+
+        :param incarnation: of this run of the agent, 8 bytes.
+        """
+        if len(data) != _SIZE:
+            return False
+        magic, key_id, cluster, run = _ANSWER.unpack_from(data)
+        key = self._keys.get(key_id)
+        for_us = (magic, cluster, run) == (_MAGIC, self._cluster, incarnation)
+        return for_us and key is not None and is_signed(data, key)

@@ -1,0 +1,330 @@
+"""Whether guests get an answer from this gateway: its ports, its routing, and the peer's pings."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple
+
+from ..decision import events
+from ..decision.model import Cause, CauseKind, Role
+from ..linux.address_lease import SharedAddress, SharedRoute
+from ..linux.netlink import KernelAddress
+from ..linux.ping import EchoSocket, Question
+from ..linux.ports import forwards
+from ..linux.virtual_mac import device_name
+from .runtime import NodeRuntime
+from .status import Showing
+
+if TYPE_CHECKING:
+    from .runtime import NodeRuntime
+
+#: So many addresses are asked on a port: virtual IPs first, then networks.
+MAX_PER_PORT = 4
+#: An address that has never answered is asked once in so many ticks: a firewall may log each packet.
+CLOSED_EVERY = 30
+#: So many checks are made in a second, in turn.
+CHECKS_PER_TICK = 3
+#: An address that only a default route leads to. Nothing is sent there.
+_OUTSIDE = IPv4Address("85.85.85.85").packed
+
+
+# The passive gateway asks the shared addresses themselves for an answer: ARP says nothing of routes and firewalls.
+
+
+class Pinger:
+    """Asks once a second, and leaves the result in the watched ports, for the heartbeats.
+
+    Silence counts only of an address that has answered before, on either gateway: a firewall may be meant to keep it
+    silent.
+    """
+
+    def __init__(self, open_socket: Callable[[], EchoSocket] = EchoSocket) -> None:
+        self._open_socket = open_socket
+        self._socket: EchoSocket | None = None
+        self._has_answered: set[bytes] = set()
+        self._missed: dict[bytes, int] = {}
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+
+    def tick(self, session: NodeRuntime, sources: Mapping[SharedAddress, bytes]) -> None:
+        """Take the answers to the last questions, and ask again.
+
+        :param sources: for shared addresses, this gateway's own address in their network.
+        """
+        core = session.core
+        answers = self._socket.answers() & self._missed.keys() if self._socket and self._missed else set()
+        self._has_answered |= answers
+        missed = {target: 0 if target in answers else count + 1 for target, count in self._missed.items()}
+        self._missed = {}
+        reports = dict(zip(core.plan.ports, core.peer_ports(), strict=False))
+        counts: dict[str, dict[bytes, int]] = {name: {} for name in session.watched}
+        taken = Counter[str]()
+        first: dict[str, bytes] = {}
+        for address, source in sources.items():
+            name, target = address.port, address.interface.ip.packed
+            taken[name] += 1
+            if name not in reports or name not in counts or taken[name] > MAX_PER_PORT:
+                continue
+            if address.key[1] == min(session.watched[name].addresses):  # the same one on both gateways
+                first[name] = target
+                if reports[name].replies:
+                    self._has_answered.add(target)
+            # Where ARP has no answer either, the decision core has better evidence.
+            if core.role is Role.PASSIVE and reports[name].holds and core.ports[name].unanswered <= 1:
+                port = session.watched[name]
+                mac = port.virtual_mac if address.switched else reports[name].mac
+                counts[name][target] = missed.get(target, 0)
+                if core.ports[name].carrier:
+                    self._ask(Question(name, source, port.mac, target, mac), missed.get(target, 0))
+        for name, asked in counts.items():
+            longest = max((count for target, count in asked.items() if target in self._has_answered), default=0)
+            session.watched[name].replies = first.get(name) in answers
+            session.watched[name].mute = longest > 0 and longest >= core.questions()
+
+    def _ask(self, question: Question, missed: int) -> None:
+        try:
+            self._socket = self._socket or self._open_socket()
+        except OSError:  # no descriptor is left: what was not asked does not count
+            return
+        pauses = question.target not in self._has_answered and missed > 2 and missed % CLOSED_EVERY
+        if pauses or self._socket.ask(question, insist=missed > 0):
+            self._missed[question.target] = missed
+
+
+# Asks the kernel what it would do with guests' packets: its routes, its routing rules, and whether it forwards.
+
+
+class PortFault(NamedTuple):
+    """What is wrong on a port.
+
+    :param certain: guests get no answer; else it may be meant.
+    """
+
+    port: str
+    text: str
+    remedy: str
+    certain: bool = True
+
+
+Check = Callable[[NodeRuntime], PortFault | None]
+Samples = list[IPv4Address | IPv6Address]
+
+
+class Routing:
+    """The checks of one set of shared addresses and routes. A gateway that never did a thing is not meant to."""
+
+    def __init__(self, session: NodeRuntime) -> None:
+        lease = session.lease
+        self._ports = {
+            index: address.port
+            for address in lease.addresses
+            for index in (address.index, session.link_index[address.port])
+        }
+        forwarders = {_forwarder(address): address.port for address in lease.networks}
+        self._forwards = dict.fromkeys(forwarders, False)
+        self._has_forwarded: set[tuple[str, int]] = set()
+        #: The shared port by which the default route left last, while this gateway held the addresses, and while not.
+        self._uplinks: dict[bool, str] = {}
+        self._checks = deque[Check]([
+            self._default_route,
+            *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
+            *(partial(self._network, one, _samples(one.network)) for one in lease.networks if one.network),
+            *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
+        ])  # fmt: skip
+        #: None where a fault was seen once only: somebody may just be replacing a route.
+        self._faults: dict[Check, PortFault | None] = {}
+        self._held = False
+
+    @property
+    def uplink(self) -> str:
+        """The port with shared addresses by which the default route leaves; "" if it is none of them."""
+        return self._uplinks.get(True, "")
+
+    def tick(self, session: NodeRuntime) -> list[PortFault]:
+        """Make the next checks, and return all present faults.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        if self._held != session.holds():
+            self._held, self._faults = session.holds(), {}
+        self._checks.rotate(-CHECKS_PER_TICK)
+        for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
+            fault = check(session)
+            port = session.core.ports.get(fault.port) if fault else None
+            if fault and (port is None or port.carrier):  # else the cable has its own alarm
+                self._faults[check] = fault if check in self._faults else None
+            else:
+                self._faults.pop(check, None)
+        session.forwards = all(on for (_device, version), on in self._forwards.items() if version == 4)
+        return [fault for fault in self._faults.values() if fault]
+
+    def _forwarding(self, port: str, forwarder: tuple[str, int], session: NodeRuntime) -> PortFault | None:
+        (device, version), core = forwarder, session.core
+        on = forwards(device, version)
+        self._forwards[forwarder] = bool(on)
+        if on or (version == 4 and core.peer and core.peer.revision == core.plan.revision and core.peer.forwards):
+            self._has_forwarded.add(forwarder)
+        if on is not False or forwarder not in self._has_forwarded:
+            return None
+        return PortFault(
+            port, f"This gateway does not forward IPv{version} on {port}: guests do not reach the outside through it.",
+            f"Run `sysctl net/ipv{version}/conf/{device}/forwarding=1`, and see that this outlasts a reboot.",
+        )  # fmt: skip
+
+    def _default_route(self, session: NodeRuntime) -> PortFault | None:
+        if device := session.requests.route_to(_OUTSIDE).device:
+            self._uplinks[self._held] = self._ports.get(device, "")
+        elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
+            return PortFault(
+                port, f"The default route over {port} is gone: guests do not reach the outside through this gateway.",
+                "Set it again. The agent puts it back by itself if you enter it as a shared route.",
+            )  # fmt: skip
+        return None
+
+    def _network(self, address: SharedAddress, guests: Samples, session: NodeRuntime) -> PortFault | None:
+        if not self._held or address.key in session.lease.refused:
+            return None
+        fault = None
+        for guest in guests:
+            found = session.requests.route_to(guest.packed)
+            if self._ports.get(found.device) == address.port:
+                return None
+            if not found.local:
+                does = "sends them to another port" if found.device else "discards them"
+                text = f"Answers to {address.network} do not leave by {address.port}: a route or a routing rule {does}."
+                # A second port with an own address in this network may be on the same switch.
+                beside = (ip_interface(str(own)) for own in session.reconciler.own if own.device == found.device)
+                certain = all(own.network != address.network for own in beside)
+                fault = fault or PortFault(address.port, text, _how_to_find(guest), certain)
+        return fault
+
+    def _shared_route(self, route: SharedRoute, targets: Samples, session: NodeRuntime) -> PortFault | None:
+        if not self._held or route.via is None or session.lease.refused:
+            return None
+        fault = None
+        for target in targets:
+            found = session.requests.route_to(target.packed)
+            if found.via == route.via.packed:
+                return None
+            why = "another route goes before it" if found.device else "the kernel discards its packets"
+            text = f"The shared route to {route.destination} has no effect: {why}."
+            fault = fault or PortFault(self._ports[route.index], text, _how_to_find(target), certain=not found.device)
+        return fault
+
+
+def _forwarder(address: SharedAddress) -> tuple[str, int]:
+    """Return whose kernel setting decides on forwarding, and the IP version."""
+    if address.interface.version == 6:
+        return "all", 6
+    return device_name(address.port) if address.switched else address.port, 4
+
+
+def _samples(network: IPv4Network | IPv6Network) -> Samples:
+    """Return addresses from all over a network: a part of it may lie elsewhere, but not the whole."""
+    last = network.num_addresses - 1
+    return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
+
+
+def _how_to_find(address: IPv4Address | IPv6Address) -> str:
+    return f"Find the cause with `ip route get {address}` and `ip rule` on this gateway, and remove it."
+
+
+class Reachability:
+    """Looks once a second, reports ill health to the decision core, and has the alarms. It outlives settings."""
+
+    def __init__(self, pinger: Pinger) -> None:
+        self.alarms: list[Showing] = []
+        self._pinger = pinger
+        self._session: NodeRuntime | None = None
+        self._routing: Routing | None = None
+        self._own: list[KernelAddress] | None = None
+        #: For shared addresses, this gateway's own address in their network.
+        self._sources: dict[SharedAddress, bytes] = {}
+        self._lost_own: set[tuple[str, str]] = set()
+        #: What guests suffered from when this gateway served last, by port: a passive one cannot see its end.
+        self._unreachable: dict[str, PortFault] = {}
+
+    def close(self) -> None:
+        self._pinger.close()
+
+    def tick(self, session: NodeRuntime) -> None:
+        """Look, and report.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        if session is not self._session or self._routing is None:
+            if self._session is None or self._session.membership.settings != session.membership.settings:
+                self._sources, self._lost_own = {}, set()
+            self._session, self._routing, self._own = session, Routing(session), None
+        if session.reconciler.own != self._own:
+            self._take_own_addresses(session)
+        self._pinger.tick(session, self._sources)
+        faults = [*_mute_ports(session, self._routing.uplink), *self._routing.tick(session)]
+        enslaved = [port for port in session.enslaved if any(held.port == port for held in session.lease.addresses)]
+        ill = [(CauseKind.ENSLAVED, port) for port in enslaved]
+        if session.holds():
+            self._unreachable = {fault.port: fault for fault in faults if fault.certain and fault.port not in enslaved}
+            ill += [(CauseKind.UNREACHABLE, port) for port in self._unreachable]
+        self.alarms = list(self._alarms(session, faults, enslaved))
+        core = session.core
+        causes = {Cause(kind, core.plan.ports.index(port)) for kind, port in ill if port in core.plan.ports}
+        before = {cause for cause in core.health.causes if cause.kind in (CauseKind.ENSLAVED, CauseKind.UNREACHABLE)}
+        for cause in sorted(causes | before):
+            session.tell(events.HealthReport(cause, cause in causes))
+
+    def _take_own_addresses(self, session: NodeRuntime) -> None:
+        self._own, before = session.reconciler.own, self._sources
+        self._sources = {
+            address: ip_address(own.address).packed
+            for address in session.lease.addresses if not address.alias and address.network is not None
+            for own in self._own
+            if own.device == session.link_index[address.port] and ip_address(own.address) in address.network
+        }  # fmt: skip
+        lost = before.keys() - self._sources.keys()
+        session.stale |= any(address.switched for address in lost)  # shared routes move to the virtual MAC's device
+        self._lost_own |= {(address.port, str(address.network)) for address in lost}
+        self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
+
+    def _alarms(self, session: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Showing]:
+        for port in enslaved:
+            kind = session.enslaved[port]
+            yield Showing(
+                f"enslaved_{port}", "critical", f"Port {port} is part of a {kind}: its addresses serve nobody.",
+                f"Take it out, or make the {kind} on both gateways and choose that as the port in the settings.",
+            )  # fmt: skip
+        for port, fault in self._unreachable.items():
+            if session.holds():
+                yield Showing(f"unreachable_{port}", "critical", fault.text, fault.remedy)
+            elif port in session.link_index:
+                yield Showing(
+                    f"unreachable_{port}", "warning", f"Found while this gateway was active: {fault.text}",
+                    f"{fault.remedy} Then fail over to this gateway: only that shows whether it is mended.",
+                )  # fmt: skip
+        for fault in faults:
+            if fault.port not in (*self._unreachable, *enslaved):
+                yield Showing(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
+        for port, network in sorted(self._lost_own):
+            yield Showing(
+                f"own_address_{port}", "warning",
+                f"Port {port} has lost its own address in {network}. Guests are served without it.",
+                "Put it back: this gateway checks the other one with it. If it is meant to be gone, restart the agent.",
+            )  # fmt: skip
+
+
+def _mute_ports(session: NodeRuntime, uplink: str) -> Iterator[PortFault]:
+    """Yield what the other gateway has found. A port that only leads outside may be closed at any time."""
+    core = session.core
+    if not session.holds() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
+        return
+    for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
+        if report.mute and (port != uplink or any(path.ends.device == port for path in session.udp.values())):
+            yield PortFault(
+                port, f"A shared address on {port} answers ARP, but neither a ping nor port 80 any more.",
+                f"Look at this gateway's firewall. It has to let in pings, or port 80, from {core.plan.peer_name}.",
+            )  # fmt: skip

@@ -1,0 +1,137 @@
+"""Compares the kernel's addresses with those that the role demands, and repairs the difference."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Sequence
+from ipaddress import IPv4Network
+
+from ..agent.store.background_writer import StoreWriter
+from ..linux.address_lease import AddressLease, Key, SharedAddress
+from ..linux.netlink import KernelAddress, RequestSocket
+
+#: The kernel tells an active gateway nothing of addresses that come with a lifetime: it compares this often, s.
+INTERVAL_S = 30.0
+#: The same repair is recorded this often at most, and any repair this often, s.
+SAME_EVENT_INTERVAL_S, EVENT_INTERVAL_S = 600.0, 10.0
+#: A copy that is found so many times within this time, s, is somebody's lasting work.
+RETURNS, RETURNS_WITHIN_S = 3, 30.0
+
+
+# How the kernel's addresses differ from the shared ones: copies that somebody else has set, and a wrong order.
+
+
+def find_strays(shared: Sequence[SharedAddress], held: Sequence[KernelAddress], active: bool) -> list[KernelAddress]:
+    """Return each copy of a shared address that this gateway must not have, whatever its port and prefix length."""
+    lengths = {address.key: address.interface.network.prefixlen for address in shared}
+    unique = {text for _device, text in lengths if not text.startswith("fe80:")}  # each link has its own of these
+
+    def stray(copy: KernelAddress) -> bool:
+        if (length := lengths.get((copy.device, copy.address))) is not None:
+            return not active or copy.prefixlen != length or bool(copy.peer)
+        return copy.address in unique and not copy.peer  # PPPoE and tunnels may borrow an address
+
+    return [copy for copy in held if stray(copy)]
+
+
+def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress]) -> list[KernelAddress]:
+    """Return the IPv4 addresses that stand before the one that is to be the source in their network.
+
+    ``masquerade`` takes a port's first address in the router's network, or else its very first one. The kernel puts a
+    new address last, so the others have to be added anew.
+
+    :param shared: in the order of the settings.
+    """
+    places = {(copy.device, copy.address): place for place, copy in enumerate(held) if "." in copy.address}
+    with_network = {copy.device for copy in held if "." in copy.address and copy.prefixlen < 32}
+    first: dict[tuple[int, IPv4Network | None], Key] = {}
+    main: list[tuple[IPv4Network, Key]] = []
+    ahead: set[Key] = set()
+    for address in shared:
+        network = address.interface.network
+        if not isinstance(network, IPv4Network) or address.key not in places:
+            continue
+        if network.prefixlen == 32 and address.index in with_network:
+            continue
+        leader = first.setdefault((address.index, network if network.prefixlen < 32 else None), address.key)
+        rivals = [leader, *(key for other, key in main if key[0] == address.index and other.overlaps(network))]
+        if any(key in ahead or places[address.key] < places[key] for key in rivals):
+            ahead.add(address.key)
+        if leader == address.key and not address.alias:
+            main.append((network, leader))
+    return [held[place] for key, place in places.items() if key in ahead]
+
+
+class Reconciler:
+    """Keeps the shared addresses on the active gateway, in their order, and every copy of them off both gateways."""
+
+    def __init__(self, requests: RequestSocket, lease: AddressLease, clerk: StoreWriter) -> None:
+        self._requests, self._lease, self._clerk = requests, lease, clerk
+        self.shared = frozenset(text for _device, text in lease.keys)
+        #: The machine's other addresses at the last comparison.
+        self.own: list[KernelAddress] = []
+        self.due_at = float("-inf")
+        self.mended = 0
+        self._recorded_at, self._recorded = float("-inf"), ""
+        self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
+        #: The order of the kernel's addresses that was last found to be as good as it gets.
+        self._settled: list[Key] = []
+
+    def run(self, active: bool, now: float) -> bool:
+        """Compare and mend. Return whether an address has come back, and is to be announced.
+
+        :raises NetworkError: the kernel refused.
+        """
+        lease = self._lease
+        self.due_at = now + INTERVAL_S
+        held = self._requests.addresses()
+        self.own = [copy for copy in held if copy.address not in self.shared]
+        if strays := find_strays(lease.addresses, held, active):
+            held = self._remove(strays, active, now)
+        if not active:
+            return False
+        # Each renewal tries the refused ones again.
+        if missing := lease.keys - set(_keys(held)) - lease.refused.keys():
+            lease.hold()
+            held = self._requests.addresses()
+        # Once only: a secondary of an own address never gets ahead, and each attempt wakes the reconciler again.
+        if _keys(held) != self._settled and (ahead := out_of_order(lease.addresses, held)):
+            lease.remove(ahead)
+            lease.hold()
+            held = self._requests.addresses()
+        self._settled = _keys(held)
+        if back := missing.intersection(self._settled):
+            self._record(
+                "A shared address had been removed from the kernel; it was put back", (key[1] for key in back), now
+            )
+        return bool(back)
+
+    def lasting_stray(self, now: float) -> str:
+        """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
+        times = Counter(stray for at, stray in self._strays if now - at < RETURNS_WITHIN_S)
+        return next((stray for stray, count in times.items() if count >= RETURNS), "")
+
+    def _remove(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
+        """Remove copies, and return what the kernel has then."""
+        self.due_at = now
+        self._strays.append((now, str(strays[0])))
+        if not active:
+            self._lease.release()  # with its routes and virtual MACs
+        self._lease.remove(strays)
+        held = self._requests.addresses()
+        if gone := set(strays) - set(held):
+            where = "a second time" if active else "of a gateway that is not active"
+            self._record(f"A shared address was in the kernel {where}; it was removed", map(str, gone), now)
+        return held
+
+    def _record(self, text: str, addresses: Iterable[str], now: float) -> None:
+        self.mended += 1
+        evidence = tuple(sorted(addresses))
+        what = f"{text} {evidence}"
+        if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
+            self._recorded_at, self._recorded = now, what
+            self._clerk.record("mended", "warning", text, evidence)
+
+
+def _keys(held: list[KernelAddress]) -> list[Key]:
+    return [(copy.device, copy.address) for copy in held]

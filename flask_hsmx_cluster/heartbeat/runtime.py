@@ -1,0 +1,579 @@
+"""One membership at work on the loop's thread: the decision core with its sockets, addresses and frames."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from ..agent.store.background_writer import StoreWriter
+from ..decision import events
+from ..decision.core import Core
+from ..decision.model import REFUSED, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Role, Term
+from ..errors import NetworkError
+from ..linux.address_lease import AddressLease
+from ..linux.clock import boot_time_s
+from ..linux.netlink import (
+    RTM_DELADDR,
+    RTM_DELLINK,
+    RTM_NEWADDR,
+    RTM_NEWLINK,
+    KernelLink,
+    RequestSocket,
+    kernel_address,
+    kernel_link,
+)
+from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
+from .announcements import Announcer, PortFrames
+from .datagram import Clone, Codec, DropReason, EvictionNotice, Received
+from .reconciler import Reconciler
+from .router_advertiser import Advertiser
+from .startup import ActiveTerm, TermMemory
+from .topology import Membership, UdpPlan
+from .transport import EthernetPath, UdpEnds, UdpPath
+from .worker_clients import (
+    ACTIVE,
+    BEFORE_ACTIVE,
+    BEFORE_PASSIVE,
+    PASSIVE,
+    ArbiterClient,
+    DatabaseClient,
+    ServicesClient,
+)
+
+#: An unproven incarnation is answered at most this often on a path, s.
+PROOF_EVERY_S = 0.01
+#: A clone is answered at most this often on a path, s: a recording must not make us flood the network.
+CLONE_ANSWER_EVERY_S = 0.2
+#: A clone is recorded at most this often, s.
+CLONE_NOTED_EVERY_S = 60.0
+#: A reference address counts as reached if it was heard within this time, s.
+REFERENCE_FRESH_S = 12.0
+#: A port that is not watched is read this often in a row, once a second: its queue holds no more frames.
+READS = 8
+#: So many neighbours on a port are told by unicast at once: ARP inspection counts these too.
+UNICAST_MOST = 6
+#: Conflicts of addresses are told to the core at most this often per port and MAC, s.
+SEEN_EVERY_S = 0.004
+
+
+@dataclass
+class WatchedPort:
+    """A port by which the peer is watched: its packet socket and the frames of its addresses.
+
+    :param addresses: those that are asked for, and whose answers are evidence.
+    :param shared: all shared ones: whoever else uses one of them is in conflict with it.
+    :param virtual_mac: alike on both gateways. The other one may use it before, or after, this one's settings do.
+    :param replies: with ``mute``, what the :mod:`.reachability` has found here.
+    """
+
+    name: str
+    index: int
+    mac: bytes
+    wire: PortSocket
+    addresses: frozenset[str]
+    shared: frozenset[str] = frozenset()
+    virtual_mac: bytes = b""
+    frames: PortFrames = field(default_factory=PortFrames)
+    replies: bool = False
+    mute: bool = False
+
+
+def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
+    """Return the UDP paths by name, and those on their former ends where these are being changed.
+
+    What the other gateway is known to have says which these are; after its last word it may still be a moment behind.
+    """
+    paths, former = {}, {}
+    for one in plans:
+        paths[one.name] = UdpPath(one.name, one.tag, one.ends)
+        before = one.former or (old.ends_before(one.name, one.ends) if old else None)
+        if before is not None:
+            former[one.name] = UdpPath(one.name, one.tag, before)
+    return paths, former
+
+
+@dataclass
+class NodeRuntime:
+    """Everything of one membership that the loop works with.
+
+    :param watched: the ports of the core's plan that this machine has, by name.
+    :param link_index: index of every port under a path or an address, by name.
+    :param ended: takes the result of a hand-over.
+    :param hear_additions: hear from the kernel of added addresses, or not.
+    :param missing: ports with networks or aliases that this machine does not have.
+    :param asking: ports that are not watched, but have a reference in their networks: nothing else is asked there.
+    :param dismissed: called when the cluster has gone on without this gateway; perhaps again and again.
+    :param former: the paths of links whose ends are being changed, on the ends that they had: the other gateway may
+        have these still. Heartbeats go over both until it is heard over the new ones.
+    """
+
+    membership: Membership
+    core: Core
+    codec: Codec
+    requests: RequestSocket
+    clerk: StoreWriter
+    reigns: TermMemory
+    lease: AddressLease
+    udp: dict[str, UdpPath]
+    ethernet: dict[str, EthernetPath]
+    watched: dict[str, WatchedPort]
+    link_index: dict[str, int]
+    references: frozenset[str]
+    ended: Callable[[events.HandoverEnded], None]
+    database: DatabaseClient
+    services: ServicesClient
+    announcer: Announcer
+    hear_additions: Callable[[bool], None]
+    missing: tuple[str, ...] = ()
+    frames: Mapping[str, PortFrames] = field(default_factory=dict)
+    announce_waits: bool = False
+    stale: bool = False
+    former: Mapping[str, UdpPath] = field(default_factory=dict)
+    asking: Mapping[str, WatchedPort] = field(default_factory=dict)
+    advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
+    arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
+    dismissal: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
+    dismissed: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
+        self._proof_sent: dict[str, float] = {}
+        self._clone_noted = self.clone_at = float("-inf")
+        self._clone_answered: dict[str, float] = {}
+        self.reconciler = Reconciler(self.requests, self.lease, self.clerk)
+        #: The kind of device that a port is part of, by port.
+        self.enslaved: dict[str, str] = {}
+        self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
+        self._renewal_error = ""
+        self._reference_at = boot_time_s()  # none has been asked yet: that is no ill health
+        self.unasked = False
+        self._seen: dict[tuple[str, bytes], float] = {}
+        self._kept_macs: dict[str, str] = {}
+        self._told_reserved = 0
+        self.renewal_slowest_s = 0.0
+
+    def ends_before(self, name: str, ends: UdpEnds) -> UdpEnds | None:
+        """Return the ends of a path over which the other gateway is heard, if they are not these."""
+        found = self.udp.get(name)
+        former = self.former.get(name)
+        if former is not None and not former.quiet:
+            found = former
+        return found.ends if found is not None and found.ends != ends else None
+
+    def holds(self) -> bool:
+        """Return whether this gateway is active, and its addresses wait for nothing any more."""
+        return self.core.role is Role.ACTIVE and self.core.renewed_at is not None
+
+    # Input ----------------------------------------------------------------------------------------------
+
+    def receive_udp(self, path: UdpPath) -> None:
+        """Take what has arrived on a UDP path."""
+        for data in path.receive():
+            if not self._message(path.name, path.tag, data):
+                self._refused(path.name, data, path.send)
+            elif path.name in self.former:
+                self.former[path.name].quiet = path is self.udp[path.name]
+
+    def receive_frames(self, port: WatchedPort) -> None:
+        """Take what the wire of a virtual-IP port says."""
+        now = boot_time_s()
+        peer_mac = self.core.peer_mac(port.name)
+        peers = (peer_mac, port.virtual_mac or peer_mac)
+        for frame in port.wire.receive():
+            if isinstance(frame, HeartbeatFrame):
+                path = self.ethernet.get(port.name)
+                if path is not None and self._message(path.name, path.tag, frame.payload):
+                    # The MAC that the peer signed, never the frame's own: that one anybody can put there.
+                    mac = self.core.peer_mac(port.name)
+                    path.peer_mac = mac if any(mac) else None
+                else:
+                    self._refused(port.name, frame.payload, lambda answer: port.wire.send_heartbeat(answer, None))
+                continue
+            if isinstance(frame, AddressClaim):
+                if frame.address in self.references:
+                    self._reference_at = now
+                asked = frame.address in port.addresses
+                if asked or (frame.address in port.shared and frame.mac not in peers):
+                    last = self._seen.get((port.name, frame.mac), float("-inf"))
+                    if now - last >= SEEN_EVERY_S:
+                        if len(self._seen) > 256:
+                            self._seen.clear()
+                        self._seen[port.name, frame.mac] = now
+                        # Of the two gateways only the other one is heard here: the virtual MAC is the peer.
+                        mac = peer_mac or frame.mac if frame.mac in peers else frame.mac
+                        self.tell(events.AddressSeen(port.name, mac, frame.address))
+                    continue
+            if frame.mac not in peers and frame.mac[0] & 1 == 0:  # else a group's, hence nobody's
+                self.tell(events.StrangerSeen(port.name, frame.mac))
+
+    def _message(self, name: str, tag: int, data: bytes) -> bool:
+        now = boot_time_s()
+        found = self.codec.decode(data, tag, now)
+        if isinstance(found, Received):
+            self.tell(events.Heard(name, found.beat, found.rtt_s, found.stale, found.echo_at))
+            return True
+        if found is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_EVERY_S:
+            self._proof_sent[name] = now
+            self._send(MessageType.BEAT, only=(name,))
+        elif isinstance(found, Clone):
+            self._clone(name, found, now)
+        return False
+
+    def _refused(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
+        """Perhaps it is of a gateway that was replaced, or says that this one was.
+
+        :param send: sends back the way it came.
+        """
+        if self.dismissal.heard(data, self.codec.incarnation):
+            self.dismissed()
+        elif answer := self.dismissal.answer(data, path, boot_time_s()):
+            send(answer)
+
+    def _clone(self, name: str, found: Clone, now: float) -> None:
+        """Our own identity on another machine, or a recording of an earlier run of ours: only a proof tells."""
+        path = next((path for path in self.ethernet.values() if path.name == name), None)
+        if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_EVERY_S:
+            self._clone_answered[name] = now
+            beat = self._beat(MessageType.ANSWER, HandoverReason.REQUEST)
+            path.send_to_group(self.codec.encode(beat, path.tag, now, response=found.challenge))
+        if found.proven and path is not None:
+            self.tell(events.CloneHeard(name))
+        self.clone_at = now
+        if now - self._clone_noted > CLONE_NOTED_EVERY_S:
+            self._clone_noted = now
+            self.clerk.record(
+                "clone",
+                "critical",
+                "Another machine uses this gateway's identity",
+                (
+                    f"a signed heartbeat with our own node id came in on {name}",
+                    "was this disk copied? Run `flask cluster leave --force` on the copy and join it anew",
+                ),
+            )
+
+    def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
+        """Take carrier and address events; mend what is not as it should be."""
+        active, wrong = self.holds(), False
+        for kind, _sequence, body in messages:
+            if kind in (RTM_NEWLINK, RTM_DELLINK):
+                self._link_event(kind, body)
+            elif kind in (RTM_NEWADDR, RTM_DELADDR):
+                self.reconciler.due_at = float("-inf")
+                if (active or kind == RTM_NEWADDR) and not wrong:
+                    found = kernel_address(body)
+                    wrong = found is not None and found.address in self.reconciler.shared
+        if wrong:  # once, however many there are
+            self.reconcile()
+
+    def _link_event(self, kind: int, body: memoryview) -> None:
+        link = kernel_link(body)
+        if link is None:
+            return
+        for name, known in self.link_index.items():
+            if known == link.device:
+                self.tell(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
+                if kind == RTM_DELLINK:
+                    self.stale = True
+                else:
+                    self.take_link(name, link)
+                return
+        if kind == RTM_NEWLINK and link.name in self.link_index:
+            self.stale = True
+        elif kind == RTM_DELLINK:  # perhaps a virtual MAC's
+            self.stale |= any(device == link.device for device, _address in self.lease.keys)
+
+    def take_link(self, name: str, link: KernelLink) -> None:
+        """Take what the kernel says of a port beside its carrier."""
+        self.enslaved.pop(name, None)
+        if link.part_of:
+            self.enslaved[name] = link.part_of
+        # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
+        port = self.watched.get(name) or self.asking.get(name)
+        if port is not None and len(link.mac) == 6 and link.mac != port.mac:  # a tunnel has none, or an IP address
+            port.mac = port.wire.mac = link.mac
+            self.stale = True
+
+    def start_clean(self) -> None:
+        """This agent goes on with nothing: neither its predecessor's reign nor its addresses stay."""
+        self._forget_reign()
+        self.reconcile()
+
+    def reconcile(self) -> None:
+        """Compare the shared addresses in the kernel with what the role demands, and mend the difference."""
+        core, now = self.core, boot_time_s()
+        if core.restart.over:
+            return  # this agent ends, and the addresses have their long lease
+        if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds()):
+            return  # the kernel may have them from this agent's predecessor
+        if self.holds() and core.lapsed(now + 0.05):
+            return  # lapsed, or about to: the core decides, never the reconciler
+        try:
+            if self.reconciler.run(self.holds(), now):
+                self._announce()
+        except NetworkError as error:  # the port has just gone: look at everything again
+            self.stale = True
+            self.clerk.record("mend_failed", "warning", f"A shared address could not be mended: {error.message}")
+
+    # Output ---------------------------------------------------------------------------------------------
+
+    def deadline(self) -> float:
+        """Return the boot time at which the loop must turn at the latest, s."""
+        return min(self.core.deadline(), self.announcer.deadline(), self.advertiser.deadline())
+
+    def turn(self) -> None:
+        """Do what is due."""
+        self.perform(self.core.wake(boot_time_s()))
+        now = boot_time_s()
+        self.announcer.step(now)
+        self.advertiser.step(now)
+
+    def take_leave(self) -> None:
+        """This gateway is about to end: where no other one is there, guests are told that they have no router."""
+        core = self.core
+        if core.peer_at is None or boot_time_s() - core.peer_at > core.plan.timing.path_down_s:
+            self.advertiser.take_leave()
+
+    def tell(self, event: events.Event) -> None:
+        """Hand an event to the core and do what it says."""
+        self.perform(self.core.handle(event, boot_time_s()))
+
+    def perform(self, effects: list[events.Effect]) -> None:
+        """Carry out effects in their order."""
+        for effect in effects:
+            match effect:
+                case events.Send():
+                    self._send(effect.kind, effect.motive, effect.paths)
+                case events.ProbeAddresses():
+                    self._ask()
+                case events.Claim():
+                    self._claim(effect)
+                case events.Release():
+                    self._release()
+                case events.Renew():
+                    self._renew()
+                case events.Extend():
+                    self._extend(effect.lease_s)
+                case events.Announce():
+                    self._announce(effect.again)
+                case events.ReserveTerms():
+                    self._reserve(effect.upto)
+                case events.PromoteData():
+                    if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
+                        self.tell(events.DataPromoted(effect.term, False, "its replicator does not run"))
+                case events.KeepData():
+                    if not self.database.keep(effect.term, effect.lease_s):
+                        self.tell(events.DataKept(False))
+                case events.YieldData():
+                    if not self.database.give_up():
+                        self.tell(events.DataYielded(False, "the replicator does not run"))
+                case events.DemoteData():
+                    self.database.demote()
+                case events.SetSynchronous():
+                    if not self.database.set_synchronous(effect.on):
+                        self.tell(events.SynchronousSet(None))
+                case events.PrepareServices():
+                    if not self.services.go(BEFORE_ACTIVE, self.core.why, effect.term):
+                        self.tell(events.ServicesReady(effect.term, False))
+                case events.RetireServices():
+                    if not self.services.go(BEFORE_PASSIVE, effect.why, self.core.term):
+                        self.tell(events.ServicesReady(self.core.term, True))
+                case events.KeepServices():
+                    self.services.go(ACTIVE, self.core.why, self.core.term, released=True)
+                case events.AskArbiter():
+                    asks = self.membership.settings.cluster_id, self.membership.node_id, self.core.plan.timing
+                    if not self.arbiter.ask(effect.turn, *asks):
+                        self.tell(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
+                case events.LeaveArbiter():
+                    self.arbiter.leave()
+                case events.Note():
+                    self.clerk.record(effect.kind, effect.severity, effect.text, effect.evidence)
+                case events.HandoverEnded():
+                    self.ended(effect)
+
+    def _send(
+        self, kind: MessageType, motive: HandoverReason = HandoverReason.REQUEST, only: tuple[str, ...] = ()
+    ) -> None:
+        beat = self._beat(kind, motive)
+        now = boot_time_s()
+        paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
+        # All are signed first: they arrive together then, and wake the other gateway once.
+        volley = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
+        for path, datagram in volley:
+            path.send(datagram)
+
+    def _beat(self, kind: MessageType, motive: HandoverReason) -> Heartbeat:
+        return self.core.beat(kind, motive, self.watched, self.forwards)
+
+    def _claim(self, effect: events.Claim) -> None:
+        self.hear_additions(False)
+        self.remember_reign(effect.term)
+        try:
+            self.lease.hold()
+        except NetworkError as error:
+            with contextlib.suppress(NetworkError):  # the lease ends by itself
+                self.lease.release()
+            self._forget_reign()
+            self.hear_additions(True)
+            self.tell(events.Refused(error.message))
+            return
+        self._announce()
+        self.advertiser.start(boot_time_s())
+        self.services.go(ACTIVE, self.core.why, effect.term, effect.released)
+        self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
+
+    def _release(self) -> None:
+        self.announcer.stop()
+        self.advertiser.stop()
+        self.hear_additions(True)
+        try:
+            self.lease.release()
+        except NetworkError as error:
+            self.clerk.record(
+                "release_failed",
+                "critical",
+                f"The addresses could not be released: {error.message}",
+                ("the kernel drops them when their lease ends",),
+            )
+        self._forget_reign()
+        self.services.go(PASSIVE, self.core.why, self.core.term)
+
+    def remember_reign(self, term: Term) -> None:
+        """Remember a reign, before the kernel has its addresses: what that holds is never of a later one."""
+        try:
+            asked = self.core.preference.asked
+            self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
+        except OSError as error:
+            self.clerk.record(
+                "reign_not_remembered",
+                "warning",
+                f"The present reign could not be remembered: {error.strerror}",
+                ("an agent that is started again gives up the addresses first",),
+            )
+
+    def _forget_reign(self) -> None:
+        try:
+            self.reigns.forget()
+        except OSError as error:
+            self.clerk.record("reign_not_forgotten", "warning", f"A reign could not be forgotten: {error.strerror}")
+
+    def _renew(self) -> None:
+        before = boot_time_s()
+        refused = set(self.lease.refused)
+        try:
+            self.lease.renew()
+        except NetworkError as error:
+            if error.message != self._renewal_error:  # it is tried again several times a second
+                self._renewal_error = error.message
+                self.clerk.record("renew_failed", "critical", f"The lease could not be renewed: {error.message}")
+            self._report_refusals()
+            return
+        self._renewal_error = ""
+        after = boot_time_s()
+        if self.core.data.renews():
+            self.database.renew(self.core.term, self.core.plan.timing.lease_s)
+        self.services.pet(before)
+        self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
+        self.tell(events.Renewed(after))
+        self._report_refusals()
+        if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
+            self._announce()  # what the kernel takes again
+
+    def _report_refusals(self) -> None:
+        """Tell the core whether the kernel refuses an address for the second time: once may be a moment's."""
+        again = any(refusal.times > 1 for refusal in self.lease.refused.values())
+        self.tell(events.HealthReport(REFUSED, again))
+
+    def _extend(self, lease_s: float) -> None:
+        """Lease all addresses for longer: this agent ends, and the next one goes on with them."""
+        try:
+            self.lease.hold_for(int(lease_s))
+        except NetworkError as error:
+            self.clerk.record("renew_failed", "critical", f"The lease could not be extended: {error.message}")
+            return
+        self.tell(events.Renewed(boot_time_s(), extended=True))
+
+    def _ask(self) -> None:
+        for port in self.watched.values():
+            sent = [port.wire.send(probe) for probe in port.frames.probes]
+            if len(sent) < len(port.addresses) or not all(sent):
+                self.tell(events.NotAsked(port.name))
+
+    def _announce(self, again: bool = False) -> None:
+        built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
+        self.announce_waits = built < len(self.lease.addresses)
+        neighbours = {name: port.neighbours.latest(UNICAST_MOST) for name, port in self.core.ports.items() if again}
+        self.announcer.announce(self.frames, neighbours, again, boot_time_s())
+
+    def _reserve(self, upto: int) -> None:
+        def write() -> None:
+            self.clerk.ledger.reserve_term(upto)
+            self.clerk.reserved = upto  # told to the core at the next slow tick, perhaps by a later session
+
+        self.clerk.keep("terms", write)
+
+    def peer_macs(self) -> dict[str, str]:
+        """Return the MACs of the other gateway's virtual-IP ports as far as they are known, by port name."""
+        macs = {name: self.core.peer_mac(name) for name in self.watched}
+        return {name: mac.hex(":") for name, mac in macs.items() if any(mac)}
+
+    def slow_tick(self, now: float) -> None:
+        """Once a second: open paths that were closed, ask the references, take over written reservations."""
+        if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
+            self._kept_macs = macs
+            self.clerk.keep("peer_macs", lambda: self.clerk.ledger.remember_peer_macs(macs))
+        if self.core.role is Role.PASSIVE:
+            self.services.pet(now)  # an active gateway's is with its renewals
+        for path in (*self.udp.values(), *self.former.values()):
+            path.open()
+        if self.clerk.reserved != self._told_reserved:
+            self._told_reserved = self.clerk.reserved
+            self.tell(events.TermsReserved(self._told_reserved))
+        self._ask_references(now)
+
+    def _ask_references(self, now: float) -> None:
+        # Not in the loop's poll: what the upstream network broadcasts wakes nobody.
+        frames = (frame for port in self.asking.values() for _ in range(READS) for frame in port.wire.receive())
+        if self.references & {frame.address for frame in frames if isinstance(frame, AddressClaim)}:
+            self._reference_at = now
+        ports = (*self.watched.values(), *self.asking.values())
+        asked = [port.wire.send(probe) for port in ports for probe in port.frames.references]
+        wanted = bool(self.references and self.frames)
+        self.unasked = wanted and not asked
+        bad = wanted and now - self._reference_at > REFERENCE_FRESH_S
+        self.tell(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
+
+    def set_frames(self, frames: dict[str, PortFrames]) -> None:
+        """Take the frames that were built meanwhile; announce if that was waiting for them."""
+        self.frames = frames
+        for name, port in (*self.watched.items(), *self.asking.items()):
+            port.frames = frames[name]
+        if self.announce_waits and self.core.role is Role.ACTIVE:
+            self._announce()
+
+    def close(self) -> None:
+        """Close every socket. Addresses are not touched."""
+        for path in (*self.udp.values(), *self.former.values()):
+            path.close()
+        for port in (*self.watched.values(), *self.asking.values()):
+            port.wire.close()
+        self.announcer.close()
+        self.advertiser.close()
+
+
+# One turn of the heartbeat loop, in its order. No clock, no waiting: a simulation takes the same turns.
+
+
+def take_turn(session: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
+    """Distrust all timers after a standstill, hear what has come in, then do what is due.
+
+    Hearing comes before a renewal: what another gateway has said meanwhile must not be overlooked (rule 11).
+
+    :param due: when the turn was to begin, boot time in s.
+    :param readers: each takes what has come in on one descriptor.
+    """
+    if session is not None and now - due > session.core.plan.timing.late_s:
+        session.perform(session.core.ran_late(now - due, now))
+    for reader in readers:
+        reader()
+    if session is not None:
+        session.turn()

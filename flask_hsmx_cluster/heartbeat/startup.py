@@ -1,0 +1,166 @@
+"""How an agent starts: its first terms, and the active term that outlives a restart.
+
+A disk may be full or slow just when the role moves. What it says then is of an earlier reign, and an agent that is
+killed and started again would go on with that one, in a term that is over.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import secrets
+import stat
+from collections.abc import Callable
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from ..agent.store.background_writer import StoreWriter
+from ..decision.model import MOST_TERM, Start, Term
+from ..decision.takeover import TERM_BLOCK
+from ..errors import ClusterError
+from ..linux.clock import machine_boot_id
+from ..linux.file_io import LINK, SHARED_MEMORY
+from .data_freshness import DataFreshness, seconds_ago
+
+log = logging.getLogger(__name__)
+#: Range from which a gateway whose disk is full draws its first term.
+UNWRITTEN_TERMS = 1_000_000
+#: After an agent restart without a machine boot the boot hold is this long, s: the peer is soon heard.
+RESTART_HOLD_S = 1.0
+
+
+@dataclass(frozen=True)
+class ActiveTerm:
+    """A reign of this gateway.
+
+    :param term: its number.
+    :param node: this gateway's node id then; ``cluster``: the cluster's id.
+    :param asked: an operator has asked for it.
+    """
+
+    term: int
+    node: str
+    cluster: str
+    asked: bool = False
+
+
+class TermMemory:
+    """Remembers one reign at most.
+
+    :param path: the file, in a directory into which nobody else can write.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._boot_id = machine_boot_id()
+
+    @classmethod
+    def of(cls, state_dir: str | Path) -> TermMemory:
+        """Return the memory of the gateway with this state directory."""
+        return cls(_own_directory(Path(state_dir, LINK)) / "reign")
+
+    def remember(self, reign: ActiveTerm) -> None:
+        """Remember a reign, in place of an earlier one.
+
+        :raises OSError: it cannot be; nothing is remembered then.
+        """
+        new = self.path.with_suffix(".new")
+        try:
+            new.write_text(json.dumps({**asdict(reign), "boot_id": self._boot_id}))
+            new.replace(self.path)
+        except OSError:
+            for path in (new, self.path):
+                with contextlib.suppress(OSError):
+                    path.unlink()
+            raise
+
+    def forget(self) -> None:
+        """Remember none.
+
+        :raises OSError: it cannot be removed.
+        """
+        self.path.unlink(missing_ok=True)
+
+    def recall(self, node: str, cluster: str) -> ActiveTerm | None:
+        """Return this node's reign in this cluster that has not ended since the machine started, if there is one."""
+        try:
+            written = json.loads(self.path.read_bytes())
+            found = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
+            boot_id = written["boot_id"]
+        except (OSError, ValueError, KeyError, TypeError, RecursionError):
+            return None
+        sound = type(found.term) is int and 0 < found.term <= MOST_TERM and type(found.asked) is bool
+        return found if sound and (boot_id, found.node, found.cluster) == (self._boot_id, node, cluster) else None
+
+
+def _own_directory(link: Path) -> Path:
+    """Return the directory in memory to which a link leads; another one if somebody else has taken its name.
+
+    Anybody may write into shared memory. So nobody can know the name before the directory is there, and it stays there
+    until the machine ends.
+    """
+    with contextlib.suppress(OSError):
+        directory = link.readlink()
+        directory.mkdir(0o700, exist_ok=True)
+        found = directory.lstat()
+        if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077:
+            return directory
+    directory = SHARED_MEMORY / f"hsmx-cluster-{secrets.token_hex(16)}"
+    try:
+        directory.mkdir(0o700)
+        link.unlink(missing_ok=True)
+        link.symlink_to(directory)
+    except OSError as error:
+        log.warning("An agent that is started again will give up the addresses first: %s", error)
+    return directory
+
+
+# How an agent comes up: its first terms, and what it goes on with.
+
+
+def stock_terms(clerk: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
+    """Reserve this run's first terms on disk, before any could be needed; a restart burns what was left.
+
+    :param draw: returns a random number below its argument.
+    :return: the first and the last one on disk.
+    """
+    before = clerk.ledger.reserved_term()
+    try:
+        upto = min(before + TERM_BLOCK, MOST_TERM)
+        clerk.ledger.reserve_term(upto)
+        return before + 1, upto
+    except ClusterError as error:
+        # A full disk must not keep a gateway out of its cluster (rule 7). Numbers that no other run of this
+        # gateway is likely to have used keep the terms unique; the core tells that they are not on disk.
+        first = before + 1 + draw(UNWRITTEN_TERMS)
+        clerk.record("terms_not_reserved", "critical", f"No terms could be reserved: {error.message}")
+        return first, first - 1
+
+
+def start_of(
+    node: str, terms: tuple[int, int], reign: ActiveTerm | None, valid_s: float, hold_s: float, standing: DataFreshness,
+    now: float, claim: bool = False, maintenance: bool = False,
+) -> Start:  # fmt: skip
+    """Tell the core how this agent comes up: a machine boot, an agent restart, or the birth of a cluster.
+
+    :param terms: as :func:`stock_terms` returned them.
+    :param reign: in which this gateway was active when its agent ended, since the machine started.
+    :param valid_s: how long the kernel keeps the addresses still, s.
+    :param hold_s: how long to listen after a boot of the machine, s.
+    """
+    adopted = reign if valid_s > 0 else None
+    return Start(
+        hold_s=min(hold_s, RESTART_HOLD_S) if reign else hold_s,
+        next_term=max(terms[0], reign.term + 1 if reign else 0),
+        reserved_to=terms[1],
+        adopt=Term(adopted.term, node) if adopted else None,
+        adopt_until=now + valid_s,
+        asked=adopted is not None and adopted.asked,
+        claim=claim,
+        maintenance=maintenance,
+        followed=standing.followed,
+        behind=standing.followed or standing.behind,
+        degraded_since=seconds_ago(standing.degraded_at, now),
+    )

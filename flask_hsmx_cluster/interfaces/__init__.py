@@ -1,0 +1,1 @@
+"""Both gateways' own addresses: the section *Network interface*."""

@@ -1,0 +1,360 @@
+"""Other programs that configure the ports: systemd-networkd, NetworkManager, netplan.
+
+Told from files that any user may read, without D-Bus. Whatever stands in them is hostile or outdated: what cannot be
+read, or is not what it should be, is passed over.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from itertools import islice
+from pathlib import Path
+from types import MappingProxyType
+
+from ..errors import Finding
+from ..heartbeat import topology
+from ..linux.clock import boot_time_s
+from ..linux.netlink import RequestSocket
+from ..linux.ports import forwards, read_ports
+from ..settings.model import Settings
+
+#: Bytes read of a file, files looked at in a directory, processes looked at.
+MOST_BYTES, MOST_FILES, MOST_PROCESSES = 64 * 1024, 256, 8192
+#: Characters of one manager's files that are searched for addresses.
+MOST_SEARCHED = 1024 * 1024
+#: Daemons, by the name that the kernel has of them (15 characters).
+_DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkManager"}
+#: States in which networkd has nothing to do with a port, or not yet.
+_NOT_MANAGED = {"", "unmanaged", "pending", "initialized", "linger"}
+_NETWORKD_DIRECTORIES = ("etc/systemd", "run/systemd", "usr/local/lib/systemd", "usr/lib/systemd", "lib/systemd")
+#: Files that list addresses of ports, by who reads them.
+_LISTS = {
+    "netplan": ("etc/netplan/*.yaml", "run/netplan/*.yaml", "lib/netplan/*.yaml"),
+    "ifupdown": ("etc/network/interfaces", "etc/network/interfaces.d/*"),
+    "systemd-networkd": ("etc/systemd/network/*.network", "run/systemd/network/*.network"),
+}
+_ADDRESS = re.compile(r"[0-9A-Fa-f:.]{3,45}")
+_TRUE = {"1", "yes", "y", "true", "t", "on"}
+_FALSE = {"0", "no", "n", "false", "f", "off"}
+WATCH_EVERY_S = 60.0
+_DOCS = "docs/networks.md has the lines to write."
+_REMEDIES = {
+    "systemd-networkd": f"Put KeepConfiguration=yes into the port's .network file, on both gateways; {_DOCS}",
+    "NetworkManager": f"Make the port one of its unmanaged-devices, on both gateways; {_DOCS}",
+}
+_CARRIER_REMEDIES = {
+    "systemd-networkd": "In the port's .network file put ConfigureWithoutCarrier=yes and IgnoreCarrierLoss=yes into "
+    "[Network], and RequiredForOnline=no into [Link], on both gateways.",
+    "NetworkManager": "Put ignore-carrier=yes into a [device] section of its configuration, on both gateways.",
+}
+
+
+@dataclass(frozen=True)
+class OtherManager:
+    """Something that configures ports of this machine.
+
+    :param name: what people call it.
+    :param managed: the ports in question that it manages.
+    :param removes: of these, those from which it takes away addresses that it has not set.
+    :param removes_routes: it takes away routes that it has not set.
+    :param lists: the addresses in question that stand in its files.
+    :param needs_carrier: the ports of links to the other gateway whose own address it sets only while they have a
+        carrier, or for whose carrier it lets the machine's boot wait.
+    """
+
+    name: str
+    managed: tuple[str, ...] = ()
+    removes: tuple[str, ...] = ()
+    removes_routes: bool = False
+    lists: tuple[str, ...] = ()
+    needs_carrier: tuple[str, ...] = ()
+
+
+def find_managers(
+    ports: Mapping[str, int], addresses: Collection[str], root: Path = Path("/"),
+    links: Mapping[str, int] = MappingProxyType({}), ends: Collection[str] = (),
+) -> list[OtherManager]:
+    """Return what else configures the network.
+
+    :param ports: the ports in question, by name, with their indices.
+    :param addresses: the addresses in question, without prefix length.
+    :param root: where the machine's files begin.
+    :param links: ports of links between the gateways, by name, with their indices.
+    :param ends: the links' addresses; only ports whose files list one of them are looked at.
+    """
+    lists = {name: _listed(root, patterns, addresses) for name, patterns in _LISTS.items()}
+    running = _running(root)
+    seen = _first_processs_ports(root)
+    ports = {name: index for name, index in ports.items() if name in seen}
+    links = {name: index for name, index in links.items() if name in seen}
+    found = []
+    if "systemd-networkd" in running:
+        managed = {name: file for name, index in ports.items() if (file := _networkd_file(root, index)) is not None}
+        removes = tuple(name for name, file in managed.items() if not _keeps(root, file))
+        routes = _word(_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
+        found.append(OtherManager(
+            "systemd-networkd", tuple(managed), removes, bool(removes) and routes, lists.pop("systemd-networkd"),
+            tuple(name for name, index in links.items() if _networkd_waits(root, index, ends)),
+        ))  # fmt: skip
+    if "NetworkManager" in running:
+        managed_here = tuple(name for name, index in ports.items() if _network_manager_has(root, index))
+        waits = () if _ignores_carrier(root) else tuple(
+            name for name, index in links.items() if _network_manager_has(root, index))  # fmt: skip
+        found.append(
+            OtherManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
+        )
+    there = {name for name, patterns in _LISTS.items() if any(True for _ in _files(root, patterns))}
+    found += [
+        OtherManager(name, lists=one) for name, one in lists.items() if name in there and (one or name == "netplan")
+    ]
+    return found
+
+
+def _running(root: Path) -> set[str]:
+    """Return which daemons run. Their processes are seen where /proc hides none; else their control groups are."""
+    found = set()
+    for path in islice(_entries(root / "proc"), MOST_PROCESSES):
+        if path.name.isdecimal() and (daemon := _DAEMONS.get(_text(path / "comm").strip())):
+            found.add(daemon)
+    for daemon in set(_DAEMONS.values()) - found:
+        if _text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip():
+            found.add(daemon)
+    return found
+
+
+def _first_processs_ports(root: Path) -> set[str]:
+    """Return the ports of the machine's first process: in another network namespace these daemons have no say."""
+    lines = _text(root / "proc/1/net/dev").splitlines()
+    return {line.partition(":")[0].strip() for line in lines if ":" in line}
+
+
+def _networkd_file(root: Path, index: int) -> str | None:
+    """Return by which file networkd manages a port; None if it does not."""
+    words = dict(_pairs(_text(root / f"run/systemd/netif/links/{index}")))
+    return None if words.get("ADMIN_STATE", "") in _NOT_MANAGED else words.get("NETWORK_FILE", "")
+
+
+def _keeps(root: Path, file: str) -> bool:
+    """Return whether networkd leaves addresses alone that it has not set, on ports of this file."""
+    return _word(_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
+
+
+def _network_file(root: Path, file: str) -> list[str]:
+    """Return a .network file and its drop-ins; nothing, if the path is that of another kind of file."""
+    path = Path(file)
+    if path.parent.name != "network" or path.parent.parent.name != "systemd" or path.suffix != ".network":
+        return []
+    main = "" if ".." in path.parts else _text(root / file.lstrip("/"))
+    return [main, *_parts(root, f"network/{path.name}")[1:]]
+
+
+def _networkd_waits(root: Path, index: int, ends: Collection[str]) -> bool:
+    """Return whether networkd sets a link's address only with a carrier, or lets the boot wait for that."""
+    texts = _network_file(root, _networkd_file(root, index) or "")
+    if not _addresses_in("\n".join(texts), {ip_address(end): end for end in ends}):
+        return False
+    early = _word(texts, "Network", "ConfigureWithoutCarrier") in _TRUE
+    keeps = _word(texts, "Network", "IgnoreCarrierLoss") not in _FALSE
+    return not (early and keeps and _word(texts, "Link", "RequiredForOnline") in {*_FALSE, "no-carrier"})
+
+
+def _ignores_carrier(root: Path) -> bool:
+    """Return whether NetworkManager is told to keep some port's addresses without a carrier."""
+    patterns = (f"{folder}/NetworkManager/conf.d/*.conf" for folder in ("usr/lib", "run", "etc"))
+    texts = [_text(root / "etc/NetworkManager/NetworkManager.conf"), *map(_text, _files(root, [*patterns]))]
+    return any(re.search(r"^\s*ignore-carrier\s*=\s*(?!no|false|0)\S", text, re.MULTILINE) for text in texts)
+
+
+def _parts(root: Path, name: str) -> list[str]:
+    """Return a file of networkd's and its drop-ins, in the order in which they count; of two directories the first."""
+    main = next((text for one in _NETWORKD_DIRECTORIES if (text := _text(root / one / name))), "")
+    parts: dict[str, Path] = {}
+    for one in reversed(_NETWORKD_DIRECTORIES):
+        parts |= {path.name: path for path in _files(root, (f"{one}/{name}.d/*.conf",))}
+    return [main, *(_text(parts[key]) for key in sorted(parts))]
+
+
+def _word(texts: Sequence[str], section: str, key: str) -> str:
+    """Return a setting's value in lower case: the last one counts."""
+    found, within = "", ""
+    for text in texts:
+        for line in text.splitlines():
+            line = line.strip()
+            if line.startswith("["):
+                within = line.strip("[]")
+            elif within == section and line.partition("=")[0].strip() == key:
+                found = line.partition("=")[2].strip().lower()
+    return found
+
+
+def _network_manager_has(root: Path, index: int) -> bool:
+    return _word([_text(root / f"run/NetworkManager/devices/{index}")], "device", "managed") in _TRUE
+
+
+def _listed(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
+    """Return which addresses stand in files, in whatever notation."""
+    wanted = {ip_address(address): address for address in addresses}
+    found: dict[str, None] = {}
+    left = MOST_SEARCHED
+    for path in _files(root, patterns):
+        text = _text(path)[:left]
+        left -= len(text)
+        found |= dict.fromkeys(_addresses_in(text, wanted))
+    return tuple(found)
+
+
+def _addresses_in(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
+    """Return which addresses stand in a text, in the notation in which they are wanted."""
+    found: dict[str, None] = {}
+    for line in text.splitlines():
+        for word in _ADDRESS.findall(line.partition("#")[0]):
+            try:
+                address = wanted.get(ip_address(word.rstrip(".:") if word.count(":") < 2 else word))
+            except ValueError:
+                continue
+            if address is not None:
+                found[address] = None
+    return found
+
+
+def _pairs(text: str) -> Iterator[tuple[str, str]]:
+    for line in text.splitlines():
+        key, _, value = line.partition("=")
+        yield key.strip(), value.strip()
+
+
+def _files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
+    for pattern in patterns:
+        folder, _, name = pattern.rpartition("/")
+        entries = sorted(islice(_entries(root / folder), MOST_FILES))
+        yield from (path for path in entries if path.match(name))
+
+
+def _entries(folder: Path) -> Iterator[Path]:
+    try:
+        with os.scandir(folder) as entries:
+            for entry in entries:
+                yield Path(entry.path)
+    except (OSError, ValueError):  # a name with a NUL in it
+        return
+
+
+def _text(path: Path) -> str:
+    """Return the beginning of a regular file; "" for anything else, so that no pipe or device is waited for."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
+    except (OSError, ValueError):
+        return ""
+    try:
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            return ""
+        return os.read(descriptor, MOST_BYTES).decode(errors="replace")
+    except OSError:
+        return ""
+    finally:
+        os.close(descriptor)
+
+
+# What else configures the shared ports, or does not as it should: for preflight, the status, and as a periodic job.
+
+
+def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
+    """Return what else configures the ports with shared addresses, or lists these addresses; and those of the links."""
+    wanted = topology.shared_by_port(settings)
+    ends = {str(end.address.ip): end.port for link in settings.links if link.kind != "service"
+            for end in link.ends.values()}  # fmt: skip
+    requests = RequestSocket()
+    try:
+        indices = {port.name: port.index for port in read_ports(requests)}
+    finally:
+        requests.close()
+    shared = {name: index for name, index in indices.items() if name in wanted}
+    links = {name: index for name, index in indices.items() if name in ends.values()}
+    return find_managers(shared, {str(one.address.ip) for one in topology.shared_of(settings)}, root, links, [*ends])
+
+
+def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[Finding]:
+    """Does anything else take away shared addresses, or add them?
+
+    :param routes: there are shared routes.
+    """
+    for one in managers:
+        if one.removes:
+            what = "addresses and routes" if routes and one.removes_routes else "addresses"
+            yield Finding(
+                "port_managed",
+                f"{one.name} manages {_few(one.removes)} and takes away {what} that it has not set.",
+                _REMEDIES.get(one.name, _DOCS),
+                "virtual_ips.0.port",
+                blocking=False,
+            )
+        if one.needs_carrier:
+            yield Finding(
+                "link_needs_carrier",
+                f"{one.name} waits for a carrier on {_few(one.needs_carrier)}: if this gateway boots while the other "
+                "one is off, that takes minutes.",
+                _CARRIER_REMEDIES.get(one.name, _DOCS),
+                blocking=False,
+            )
+        if one.lists:
+            yield Finding(
+                "address_listed",
+                f"The files of {one.name} list {_few(one.lists)}: both gateways would have it after a boot.",
+                f"Remove it there, on both gateways: the cluster sets it where it belongs. {_DOCS}",
+                "virtual_ips.0.address",
+                blocking=False,
+            )
+
+
+def check_forwarding(settings: Settings) -> Iterator[Finding]:
+    """Would this gateway forward what guests send it because of its router advertisements?"""
+    for name in topology.advertised_of(settings):
+        if forwards(name, 6) is False:
+            yield Finding(
+                "not_forwarding",
+                f"{name} does not forward IPv6: guests there are told that this gateway is no router.",
+                "Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway.",
+                blocking=False,
+            )
+
+
+class ManagersWatch:
+    """Looks again every minute, for the alarms and the list of jobs."""
+
+    def __init__(self) -> None:
+        self._findings: dict[str, tuple[Finding, float]] = {}
+
+    def look(self, settings: Settings | None) -> str:
+        """Look, and return in words what else configures the network."""
+        if settings is None:
+            self._findings.clear()
+            return "not in a cluster"
+        managers, now = managers_of(settings), boot_time_s()
+        found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
+        findings = {one.text: one for one in found}
+        self._findings = {text: (one, self._findings.get(text, (one, now))[1]) for text, one in findings.items()}
+        return "; ".join(_words(one) for one in managers) or "nothing else configures the network"
+
+    def alarms(self) -> list[tuple[Finding, float]]:
+        """Return what was found last, each with the boot time since which it was, s."""
+        return list(self._findings.values())
+
+
+def _words(one: OtherManager) -> str:
+    if one.removes:
+        return f"{one.name} manages {_few(one.removes)}, and takes foreign addresses away"
+    if one.lists:
+        return f"{one.name} lists {_few(one.lists)}"
+    if one.managed:
+        return f"{one.name} manages {_few(one.managed)}, and leaves foreign addresses"
+    return f"{one.name} leaves the shared ports alone"
+
+
+def _few(names: Sequence[str]) -> str:
+    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
+    return ", ".join(names[:3]) + more

@@ -1,0 +1,87 @@
+"""The section *Network interface* of the settings page, and what REST says of it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from flask import Blueprint, Response, jsonify
+
+from ..errors import ClusterError
+from ..translate import gettext as _
+from ..web import page
+from ..web.access import needs
+from ..web.form_fields import Ports
+from ..web.forms import SettingsForm
+from ..web.page import call, json_error
+from . import config, edit, forms
+
+Json = dict[str, Any]
+
+
+def register(blueprint: Blueprint) -> None:
+    """Add what REST says of the section."""
+    blueprint.add_url_rule("/api/interfaces", "api_get_interfaces", api_interfaces, methods=["GET"])
+
+
+@needs("view")
+def api_interfaces() -> Response:
+    """Return the section with what both kernels have, and what fetching would fill in."""
+    try:
+        return jsonify(edit.report(call("settings"), page.ports(), *_asked()))
+    except ClusterError as error:
+        return json_error(error)
+
+
+def rows(held: Json, ports: Ports) -> Json:
+    """Return the section's part of the data of a :class:`SettingsForm`."""
+    return {"interfaces": forms.data(_all(held, ports)[: config.MAX_INTERFACES])}
+
+
+def _all(held: Json, ports: Ports) -> list[edit.Row]:
+    """Return all rows: first those that the settings name, which are never too many for the page."""
+    found = edit.rows(held["settings"], held["node_id"], ports)
+    return found if len(found) <= config.MAX_INTERFACES else sorted(found, key=lambda row: not row.stated)
+
+
+def stated(form: SettingsForm, held: Json, ports: Ports) -> Json:
+    """Return the section's part of the settings, of what was typed. Call it on a valid form only."""
+    typed = [row.form.row() for row in form.interfaces]
+    found = edit.entries(held["settings"], held["node_id"], form.peer_id, typed, ports)
+    return {config.KEY: found} if found else {}
+
+
+def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
+    """Fill the other gateway's column with its present addresses; return what became of it, as kind and words."""
+    try:
+        theirs = call("peer_ports")["ports"]
+    except ClusterError as error:
+        return [("warn", f"{error.message} {error.remedy}")]
+    names = [row.form.port.data for row in form.interfaces]
+    told = edit.fetched(held["settings"], held["node_id"], form.peer_id, names, theirs)
+    return forms.fill(form.interfaces, told) or [("warn", _("There is nothing to fill in."))]
+
+
+def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
+    """Return what the section shows besides its fields.
+
+    :param look: read back what both kernels have.
+    """
+    settings, node_id = held["settings"], held["node_id"]
+    shown: Json = {
+        "leased": edit.leased_ports(ports), "crowded": edit.crowded_ports(ports),
+        "cables": edit.cables(settings, node_id),
+        "left_out": len(_all(held, ports)[config.MAX_INTERFACES :]),
+    }  # fmt: skip
+    if look:
+        peer_ports, error = _asked()
+        shown["read_back"] = edit.read_back(settings, node_id, ports, peer_ports)
+        shown["unanswered"] = error
+    return {"section": shown}
+
+
+def _asked() -> tuple[Ports | None, ClusterError | None]:
+    """Ask the other gateway for its ports; return why not, where it does not answer."""
+    try:
+        return call("peer_ports")["ports"], None
+    except ClusterError as error:
+        return None, error

@@ -1,0 +1,301 @@
+"""The address lease: shared addresses held with a kernel lifetime, in prebuilt netlink batches.
+
+If the agent dies, freezes or starves, the kernel drops the addresses within the lease. Measured: an address
+with a lifetime of 2 s is gone after 2.01 s. Routes through a shared network go with its address: an IPv4 route
+names it as its source, and the kernel removes it then; an IPv6 route has a lifetime of its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+)
+from pathlib import Path
+
+from ..errors import NetworkError
+from .netlink import (
+    NLM_F_CREATE,
+    NLM_F_REPLACE,
+    RTM_DELADDR,
+    RTM_DELROUTE,
+    RTM_NEWADDR,
+    RTM_NEWROUTE,
+    AddressMessage,
+    KernelAddress,
+    RequestSocket,
+    RouteMessage,
+    encode,
+)
+from .ports import Port, write_sysctl
+from .virtual_mac import switch_message
+
+Interface = IPv4Interface | IPv6Interface
+#: What the kernel knows an address by: the number of its device, and the address.
+Key = tuple[int, str]
+#: Metric of shared routes: before those of netplan and NetworkManager (from 100 on), behind those without one (0). It
+#: tells them from the machine's own, which they neither replace nor take along.
+ROUTE_METRIC = 50
+#: Number of the routing protocol (``ip route show proto 72``): nobody else's.
+ROUTE_PROTOCOL = 72
+#: Metric and protocol of a shared address's route to its own network. It stands behind the kernel's, which goes with
+#: the port's own address, or when somebody flushes routes.
+FALLBACK_METRIC, FALLBACK_PROTOCOL = 4096, 74
+#: Aliases are renewed in so many turns, each one a renewal: a thousand at every renewal cost twice as much, and one
+#: that is missed leaves them a quarter of a lease still.
+ALIAS_TURNS = 2
+_IFA_F_NODAD = 0x02
+_ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
+_NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
+#: Where IFA_LOCAL's value begins; IFA_ADDRESS follows: after the headers of message, address and attribute, bytes.
+_LOCAL_AT = 16 + 8 + 4
+_MAIN_TABLE, _UNICAST, _SCOPE_LINK = 254, 1, 253
+
+
+@dataclass(frozen=True)
+class SharedAddress:
+    """A shared address on a port of this machine, with the prefix length that it gets there.
+
+    :param index: the kernel's number of the device that carries it: the port, or its virtual MAC's.
+    :param switched: that device is up only while this gateway holds the address.
+    :param alias: one of many; renewed less often, announced after the others.
+    :param network: where its neighbours are; None for a host address, and for a link-local one.
+    """
+
+    interface: Interface
+    port: str = field(compare=False)  # one that was renamed is the same, and so is an alias that became a virtual IP
+    index: int
+    switched: bool = False
+    alias: bool = field(default=False, compare=False)
+    network: IPv4Network | IPv6Network | None = field(default=None, compare=False)
+
+    @cached_property
+    def key(self) -> Key:
+        return self.index, str(self.interface.ip)
+
+
+@dataclass(frozen=True)
+class KernelRefusal:
+    """Why the kernel does not take an address, and how many times in a row it has said so."""
+
+    why: str
+    times: int = 1
+
+
+@dataclass(frozen=True)
+class SharedRoute:
+    """A route that goes with a shared address.
+
+    :param via: the router; None for the shared address's own network.
+    :param source: the shared address in the router's network.
+    :param index: the device that has that network.
+    """
+
+    destination: IPv4Network | IPv6Network
+    via: IPv4Address | IPv6Address | None
+    source: IPv4Address | IPv6Address
+    index: int
+
+
+def placed(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
+    """Return the address as it goes on the port, or on the virtual MAC's device of the port.
+
+    Where the port has an own address in the same subnet the shared one is a /32 (/128): the subnet's route is
+    there already and does not hang on the lease. Link-local addresses are each device's own affair.
+    """
+    beside = device if device is not None and address.is_link_local else port
+    has_own = address.network in beside.own_networks
+    interface = ip_interface((address.ip, address.max_prefixlen)) if has_own else address
+    alone = address.is_link_local or address.network.prefixlen == address.max_prefixlen
+    network = None if alone else address.network
+    return SharedAddress(interface, port.name, (device or port).index, device is not None, alias, network)
+
+
+class AddressLease:
+    """Holds, renews and releases a fixed set of shared addresses, each in one batch, and their routes.
+
+    :param lease_s: kernel lifetime, whole s.
+    """
+
+    def __init__(
+        self,
+        requests: RequestSocket,
+        addresses: Sequence[SharedAddress],
+        lease_s: int,
+        routes: Sequence[SharedRoute] = (),
+    ) -> None:
+        self._requests = requests
+        #: The few come first: they answer before the aliases do.
+        self.addresses = sorted(addresses, key=lambda address: address.alias)
+        self.routes = list(routes)
+        self.keys = frozenset(address.key for address in self.addresses)
+        #: The addresses that the kernel did not take when that was last tried.
+        self.refused: dict[Key, KernelRefusal] = {}
+        #: Why the kernel did not take a route when that was last tried; "" if it took all.
+        self.route_problem = ""
+        self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
+        adding, deleting = _Messages(lease_s, RTM_NEWADDR), _Messages(lease_s, RTM_DELADDR)
+        self._adding = {address.key: adding.of(address) for address in self.addresses}
+        self._switches = [switch_message(index, up=True) for index in self._switched]
+        aliases = [address.key for address in self.addresses if address.alias]
+        self._first = [address.key for address in self.addresses if not address.alias]
+        self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
+        self._routes = [_route(route, lease_s, RTM_NEWROUTE) for route in self.routes]
+        # Backwards: the kernel would else put each next address in the place of the first one of its network.
+        self._release = [deleting.of(address) for address in reversed(self.addresses)]
+        self._release += [switch_message(index, up=False) for index in self._switched]
+        self._no_routes = [_route(route, lease_s, RTM_DELROUTE) for route in self.routes]
+        first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
+        #: The first address of each network.
+        self.networks = list(first.values())
+        fallbacks = {
+            address.key: SharedRoute(network, None, address.interface.ip, address.index)
+            for (_port, network), address in first.items()
+        }
+        self._fallbacks = {key: _route(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
+        self._no_routes += [_route(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
+        self._held = False
+        self._turn = 0
+
+    def hold(self) -> None:
+        """Add or renew all addresses with a full lease; those that the kernel refuses do not keep the rest off.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        self._send(list(self._adding))
+        self._held = True
+
+    def renew(self) -> None:
+        """Renew what is held: the aliases in turns, the others each time. What has vanished meanwhile comes back.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        if not self._held:
+            self.hold()
+            return
+        self._turn = (self._turn + 1) % ALIAS_TURNS
+        self._send(self._first + self._turns[self._turn])
+
+    def hold_for(self, lease_s: int) -> None:
+        """Add or renew all addresses once, with another lease than the usual one, whole s.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        AddressLease(self._requests, self.addresses, lease_s, self.routes).hold()
+
+    def release(self) -> None:
+        """Delete all addresses and routes; those that are not there are no failure.
+
+        :raises NetworkError: the kernel refused.
+        """
+        self._held = False
+        self.refused.clear()
+        self._requests.transact(self._no_routes, _NO_ROUTE)
+        self._requests.transact(self._release, _ABSENT)
+
+    def remove(self, copies: Sequence[KernelAddress]) -> None:
+        """Delete addresses as the kernel has listed them, and no other ones with them.
+
+        :raises NetworkError: the kernel refused.
+        """
+        for device in {copy.device for copy in copies} - {address.index for address in self.addresses}:
+            with contextlib.suppress(OSError):  # the device has gone
+                write_sysctl(Path("ipv4/conf", socket.if_indextoname(device), "promote_secondaries"), "1")
+        deleting = _Messages(0, RTM_DELADDR)
+        batch = [deleting.of(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
+        self._requests.transact(batch[::-1], _ABSENT)
+
+    def _send(self, keys: list[Key]) -> None:
+        # A device that is down takes addresses, and does not answer for them.
+        down = {self._switched[place]: number for place, number in self._requests.attempt(self._switches).items()}
+        fallbacks = [self._fallbacks[key] for key in keys if key in self._fallbacks]
+        answers = self._requests.attempt([self._adding[key] for key in keys] + fallbacks)
+        refusals = {key: down.get(key[0]) or answers.get(place, 0) for place, key in enumerate(keys)}
+        for key, number in refusals.items():
+            before = self.refused.pop(key, None)
+            if number not in (0, errno.ENODEV):  # a port that is gone is known as such
+                self.refused[key] = KernelRefusal(os.strerror(number), before.times + 1 if before else 1)
+        if refusals and all(refusals.values()):
+            raise NetworkError(
+                f"The kernel refused every address: {os.strerror(max(refusals.values()))}",
+                "Check that the agent has CAP_NET_ADMIN and that the ports exist.",
+            )
+        try:  # a route must not keep an address off
+            refused = self._requests.transact(self._routes, _NO_ROUTE)
+            self.route_problem = f"{refused} of {len(self._routes)} have no way to their router" if refused else ""
+        except NetworkError as error:
+            self.route_problem = error.message
+
+
+class _Messages:
+    """Makes messages about addresses. Those of one device differ in the address only: pyroute2, which takes 0.3 ms
+    for each, is asked for the first one."""
+
+    def __init__(self, lease_s: int, kind: int) -> None:
+        self._lease_s, self._kind = lease_s, kind
+        self._known: dict[tuple[int, int, int], bytearray] = {}
+
+    def of(self, address: SharedAddress, peer: str = "") -> bytearray:
+        """Return a message of its own for an address, which may have a point-to-point peer."""
+        interface = address.interface
+        key = (interface.version, interface.network.prefixlen, address.index)
+        if key not in self._known:
+            self._known[key] = _message(address, self._lease_s, self._kind)
+        message, packed = bytearray(self._known[key]), interface.ip.packed
+        other = ip_address(peer).packed if peer else packed
+        for at, end in ((_LOCAL_AT, packed), (_LOCAL_AT + len(packed) + 4, other)):
+            message[at : at + len(end)] = end
+        return message
+
+
+def _message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
+    message = AddressMessage()
+    interface = address.interface
+    message["family"] = socket.AF_INET if interface.version == 4 else socket.AF_INET6
+    message["prefixlen"] = interface.network.prefixlen
+    message["index"] = address.index
+    text = str(interface.ip)
+    # A deprecated IPv6 address is never chosen as a source: what the gateway sends itself leaves from its own.
+    preferred = lease_s if interface.version == 4 else 0
+    message["attrs"] = [("IFA_LOCAL", text), ("IFA_ADDRESS", text)]
+    if kind == RTM_NEWADDR:
+        message["attrs"].append(
+            ("IFA_CACHEINFO", {"ifa_preferred": preferred, "ifa_valid": lease_s, "cstamp": 0, "tstamp": 0})
+        )
+        if interface.version == 6:
+            message["attrs"].append(("IFA_FLAGS", _IFA_F_NODAD))
+    return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
+
+
+def _route(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
+    message = RouteMessage()
+    message["family"] = socket.AF_INET if route.destination.version == 4 else socket.AF_INET6
+    message["dst_len"] = route.destination.prefixlen
+    message["table"] = _MAIN_TABLE
+    message["proto"] = ROUTE_PROTOCOL if route.via else FALLBACK_PROTOCOL
+    message["scope"] = 0 if route.via else _SCOPE_LINK
+    message["type"] = _UNICAST
+    message["attrs"] = [("RTA_OIF", route.index), ("RTA_PRIORITY", ROUTE_METRIC if route.via else FALLBACK_METRIC)]
+    if route.via:
+        message["attrs"].append(("RTA_GATEWAY", str(route.via)))
+    if route.destination.prefixlen:
+        message["attrs"].append(("RTA_DST", str(route.destination.network_address)))
+    if kind == RTM_NEWROUTE:
+        message["attrs"].append(("RTA_PREFSRC", str(route.source)))
+        if route.destination.version == 6:
+            message["attrs"].append(("RTA_EXPIRES", struct.pack("=I", lease_s)))
+    return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWROUTE else 0)

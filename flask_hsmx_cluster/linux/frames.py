@@ -1,0 +1,189 @@
+"""Frames on the virtual IPs: gratuitous ARP, unsolicited neighbour advertisements, and probes.
+
+scapy builds the bytes, once, when settings or MACs change. It does so in a process of its own that ends soon
+afterwards: its 45 MB and its import time of 0.5 s are of no use to an agent that only sends prebuilt bytes.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import subprocess
+import sys
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from ipaddress import ip_address
+
+from .. import logs
+from .. import worker as worker_module
+from ..errors import NetworkError
+
+#: scapy's process ends so long after it was last asked, s: who forms a cluster asks several times in a row. Building
+#: takes 0.5 s at most, nearly all of it for the import; on a starved machine it has to be done by then, too.
+ENDS_AFTER_S = 30.0
+#: Where an ARP frame has its sender's and its target's IPv4 address, bytes.
+_SENDER_AT, _TARGET_AT = 28, 38
+
+
+@dataclass(frozen=True)
+class FrameRequest:
+    """Asks for the frames of one shared address.
+
+    :param mac: the MAC that carries the address (``aa:bb:...``): the port's, or a virtual one.
+    :param router: neighbour advertisements say that this is a router.
+    :param asker: the port's own MAC, from which probes go; empty where it is the same.
+    """
+
+    address: str
+    mac: str
+    router: bool = False
+    asker: str = ""
+
+
+@dataclass(frozen=True)
+class Frames:
+    """Complete Ethernet frames for one address.
+
+    :param announcements: both ARP forms (some stacks ignore one), or the unsolicited advertisement.
+    :param probe: asks who holds the address without claiming it (sender 0.0.0.0 or ::, RFC 5227, RFC 4862).
+    """
+
+    announcements: tuple[bytes, ...]
+    probe: bytes
+
+
+def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
+    """Return the frames for each request, in order. May take 0.5 s: never call it when it matters.
+
+    :raises NetworkError: scapy could not build them.
+    """
+    wanted = json.dumps([[one.address, one.mac, one.router, one.asker or one.mac] for one in requests])
+    try:
+        built = json.loads(_SCAPY.ask(wanted) or '"its process was killed"')
+    except OSError as error:
+        built = str(error)
+    if isinstance(built, str):
+        raise NetworkError(f"scapy could not build the announcements: {built}")
+    return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
+
+
+class _Scapy:
+    """The process that has scapy. It answers each line with a line, and ends with this one."""
+
+    def __init__(self) -> None:
+        self._turn = threading.Lock()
+        self._process: subprocess.Popen[str] | None = None
+        self._end: threading.Timer | None = None
+
+    def ask(self, line: str) -> str:
+        """Return its answer; empty if it was killed while it worked.
+
+        :raises OSError: it cannot be started.
+        """
+        with self._turn:
+            if self._process is not None and (answer := self._answer(self._process, line)):
+                return answer
+            self._process = subprocess.Popen(
+                worker_module.command(__name__),
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
+            )  # fmt: skip
+            return self._answer(self._process, line)
+
+    def _answer(self, process: subprocess.Popen[str], line: str) -> str:
+        if self._end is not None:
+            self._end.cancel()
+        self._end = threading.Timer(ENDS_AFTER_S, _end, [process])
+        self._end.daemon = True
+        self._end.start()
+        answer = ""
+        with suppress(OSError, ValueError):  # it has ended, or just ends
+            print(line, file=process.stdin, flush=True)
+            answer = process.stdout.readline() if process.stdout else ""
+        if answer.endswith("\n"):
+            return answer
+        _end(process)
+        return ""
+
+
+def _end(process: subprocess.Popen[str]) -> None:
+    process.kill()
+    process.wait()
+    for pipe in (process.stdin, process.stdout):
+        if pipe is not None:
+            with suppress(OSError):
+                pipe.close()
+
+
+_SCAPY = _Scapy()
+
+
+def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
+    """Return the frames of an IPv4 address. Those of one port differ in it only: with scapy each takes 0.5 ms, and
+    there may be thousands."""
+    packed = ip_address(address).packed
+    announcements = [bytearray(frame) for frame in _arp(mac, asker)]
+    for frame in announcements[:-1]:
+        frame[_SENDER_AT : _SENDER_AT + 4] = packed
+    for frame in announcements:
+        frame[_TARGET_AT : _TARGET_AT + 4] = packed
+    return [bytes(frame) for frame in announcements]
+
+
+@cache
+def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
+    """Return both announcements and the probe of 0.0.0.0, which is to be replaced."""
+    from scapy.layers.l2 import ARP, Ether
+
+    nobody, everybody, address = "00:00:00:00:00:00", "ff:ff:ff:ff:ff:ff", "0.0.0.0"
+    ether = Ether(src=mac, dst=everybody)
+    return (
+        bytes(ether / ARP(op="who-has", hwsrc=mac, psrc=address, hwdst=nobody, pdst=address)),
+        bytes(ether / ARP(op="is-at", hwsrc=mac, psrc=address, hwdst=everybody, pdst=address)),
+        bytes(
+            Ether(src=asker, dst=everybody) / ARP(op="who-has", hwsrc=asker, psrc=address, hwdst=nobody, pdst=address)
+        ),
+    )
+
+
+def _ipv6(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+    from scapy.layers.inet6 import ICMPv6ND_NA, ICMPv6ND_NS, ICMPv6NDOptDstLLAddr, IPv6
+    from scapy.layers.l2 import Ether
+    from scapy.utils6 import in6_getnsma, in6_getnsmac
+
+    group = in6_getnsma(ip_address(address).packed)
+    text = str(ip_address(group))
+    return [
+        bytes(
+            Ether(src=mac, dst="33:33:00:00:00:01")
+            / IPv6(src=address, dst="ff02::1", hlim=255)
+            / ICMPv6ND_NA(tgt=address, R=int(router), S=0, O=1)
+            / ICMPv6NDOptDstLLAddr(lladdr=mac)
+        ),
+        bytes(
+            Ether(src=asker, dst=in6_getnsmac(group)) / IPv6(src="::", dst=text, hlim=255) / ICMPv6ND_NS(tgt=address)
+        ),
+    ]
+
+
+def main() -> None:
+    logs.set_up()
+    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # it warns of routes, and only builds bytes here
+    for line in sys.stdin:
+        try:
+            built: list[list[str]] | str = [[frame.hex() for frame in _build(*one)] for one in json.loads(line)]
+        except Exception as error:
+            built = f"{type(error).__name__}: {error}"
+        print(json.dumps(built), flush=True)
+
+
+def _build(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+    if ip_address(address).version == 4:
+        return _ipv4(address, mac, asker)
+    return _ipv6(address, mac, router, asker)
+
+
+if __name__ == "__main__":
+    main()

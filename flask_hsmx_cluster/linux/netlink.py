@@ -1,0 +1,391 @@
+"""The kernel's routing netlink: one socket for requests, and one for notifications.
+
+pyroute2 builds and parses the messages; sending prebuilt bytes on an open socket takes tens of microseconds
+where a call through the library takes 0.4 to 0.9 ms (measured), which counts on the way to a claim.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import os
+import socket
+import struct
+import sys
+import types
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from ..errors import NetworkError
+from .bpf import attach_filter
+
+_PACKAGE = "pyroute2"
+_HEADER = struct.Struct("=IHHII")
+_ERROR = struct.Struct("=i")
+_SEQUENCE = struct.Struct("=I")
+#: Larger than any answer; still below the size from which malloc asks the kernel for pages each time.
+_RECEIVE = 1 << 16
+#: Multicast groups: links, IPv4 addresses, IPv6 addresses.
+_GROUPS = 0x1 | 0x10 | 0x100
+#: Messages sent in one go: their answers must find room in the socket before one of them is read.
+_CHUNK = 128
+_SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
+_SO_DETACH_FILTER = 27
+_ATTRIBUTE = struct.Struct("=HH")
+_ADDRESS = struct.Struct("=BBBBI")
+_LINK = struct.Struct("=BxHiII")
+_ROUTE = struct.Struct("=BB5xB4x")
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTN_LOCAL = 1, 4, 5, 2
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_LINKINFO, _IFLA_INFO_SLAVE_KIND = 1, 3, 18, 4
+_IFF_UP, _IFF_LOWER_UP = 0x1, 0x10000
+_LIFETIMES = struct.Struct("=II")
+_IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO = 1, 2, 6
+_IFA_F_PERMANENT = 0x80
+_FOREVER = 0xFFFFFFFF
+
+
+# pyroute2's netlink messages, without the rest of it.
+# ``import pyroute2`` loads all its databases, IPVS, conntrack and asyncio: 22 MB (measured with 0.9), of an agent that
+# may have 70. Its message classes alone are 4 MB, so the package's start is passed over while they are imported.
+
+
+def _import_messages() -> tuple[Any, ...]:
+    spec = importlib.util.find_spec(_PACKAGE)
+    if _PACKAGE not in sys.modules and spec is not None and spec.submodule_search_locations:
+        bare = types.ModuleType(_PACKAGE)
+        bare.__path__ = list(spec.submodule_search_locations)
+        bare.__spec__ = spec
+        sys.modules[_PACKAGE] = bare
+        try:
+            return _classes()
+        finally:
+            # Whoever imports pyroute2 later in this process gets the whole of it.
+            del sys.modules[_PACKAGE]
+    return _classes()
+
+
+def _classes() -> tuple[Any, ...]:
+    from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
+    from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
+    from pyroute2.netlink.rtnl.rtmsg import rtmsg
+
+    return ifaddrmsg, ifinfmsg, rtmsg
+
+
+#: The classes of an address, of a link and of a route message.
+AddressMessage, LinkMessage, RouteMessage = _import_messages()
+
+# Of linux/netlink.h and linux/rtnetlink.h.
+NLM_F_REQUEST, NLM_F_ACK, NLM_F_DUMP = 0x1, 0x4, 0x300
+NLM_F_REPLACE, NLM_F_EXCL, NLM_F_CREATE = 0x100, 0x200, 0x400
+NLMSG_ERROR, NLMSG_DONE = 2, 3
+RTM_NEWLINK, RTM_DELLINK, RTM_GETLINK = 16, 17, 18
+RTM_NEWADDR, RTM_DELADDR, RTM_GETADDR = 20, 21, 22
+RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE = 24, 25, 26
+
+
+class KernelAddress(NamedTuple):
+    """An address in the kernel.
+
+    :param device: number of the device that carries it.
+    :param valid_s: remaining lifetime, s; None for ever.
+    :param peer: the other end, if it is a point-to-point address.
+    """
+
+    device: int
+    address: str
+    prefixlen: int
+    valid_s: int | None
+    peer: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.address}/{self.prefixlen}"
+
+
+class KernelRoute(NamedTuple):
+    """The way to an address.
+
+    :param device: number of the device by which packets leave; 0 if they are discarded.
+    :param local: the address is this machine's.
+    :param via: the router, packed; b"" if there is none.
+    """
+
+    device: int
+    local: bool = False
+    via: bytes = b""
+
+
+class KernelLink(NamedTuple):
+    """A port in the kernel.
+
+    :param device: its number.
+    :param mac: b"" if it has none.
+    :param carrier: up, and something is plugged in.
+    :param part_of: the kind of device that takes its frames, such as "bridge" or "bond"; "" if none does.
+    """
+
+    device: int
+    name: str
+    mac: bytes
+    carrier: bool
+    part_of: str = ""
+
+
+def encode(message: Any, kind: int, flags: int) -> bytearray:
+    """Return a pyroute2 message as bytes, ready to be sent any number of times."""
+    message["header"]["type"] = kind
+    message["header"]["flags"] = flags | NLM_F_REQUEST
+    message.encode()
+    return bytearray(message.data)
+
+
+def messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
+    """Yield (type, sequence number, body) of each netlink message in a datagram."""
+    view = memoryview(data)
+    offset = 0
+    while offset + 16 <= len(view):
+        length, kind, _flags, sequence, _pid = _HEADER.unpack_from(view, offset)
+        if length < 16 or offset + length > len(view):
+            return
+        yield kind, sequence, view[offset + 16 : offset + length]
+        offset += (length + 3) & ~3
+
+
+class RequestSocket:
+    """Sends requests and waits for the kernel's answer. To be used by one thread."""
+
+    def __init__(self) -> None:
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+        self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)
+        self._socket.bind((0, 0))
+        self._socket.settimeout(2.0)
+        self._sequence = 0
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def transact(self, batch: Sequence[bytearray], tolerate: frozenset[int] = frozenset()) -> int:
+        """Send prebuilt messages in one batch and wait until the kernel has carried all of them out.
+
+        :param tolerate: errno values that are no failure (deleting what is not there).
+        :return: how many messages were refused with one of these.
+        :raises NetworkError: the kernel refused a message, or did not answer within 2 s.
+        """
+        refusals = self.attempt(batch)
+        if failed := set(refusals.values()) - tolerate:
+            raise NetworkError(
+                f"The kernel refused an address: {os.strerror(failed.pop())}",
+                "Check that the agent has CAP_NET_ADMIN and that the port exists.",
+            )
+        return len(refusals)
+
+    def attempt(self, batch: Sequence[bytearray]) -> dict[int, int]:
+        """Send prebuilt messages in one batch, and return the errno of each that the kernel refused, by its place.
+
+        Of each hundred only the last is acknowledged: an error is told without being asked for.
+
+        :raises NetworkError: the kernel did not answer within 2 s.
+        """
+        try:
+            return {
+                at + place: number
+                for at in range(0, len(batch), _CHUNK)
+                for place, number in self._errors_of(batch[at : at + _CHUNK]).items()
+            }
+        except OSError as error:
+            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+
+    def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
+        """Carry out a few messages and return the errno of each that failed, by its place."""
+        if self._sequence > 0x7FFFFFFF - len(chunk):
+            self._sequence = 0
+        first = self._sequence + 1
+        last = self._sequence = self._sequence + len(chunk)
+        for sequence, message in enumerate(chunk, first):
+            _SEQUENCE.pack_into(message, 8, sequence)
+        chunk[-1][6] |= NLM_F_ACK
+        found: dict[int, int] = {}
+        try:
+            self._socket.send(b"".join(chunk))
+            while True:
+                for kind, sequence, body in messages(self._socket.recv(_RECEIVE)):
+                    if kind == NLMSG_ERROR and first <= sequence <= last:
+                        if number := -_ERROR.unpack_from(body)[0]:
+                            found[sequence - first] = number
+                        if sequence == last:
+                            return found
+        finally:
+            chunk[-1][6] &= ~NLM_F_ACK
+
+    def dump(self, message: Any, kind: int) -> list[Any]:
+        """Return every object of a kind, parsed by pyroute2."""
+        found: list[Any] = []
+        for data, offset in self._dumped(message, kind):
+            parsed = type(message)(data, offset)
+            parsed.decode()
+            found.append(parsed)
+        return found
+
+    def _dumped(self, message: Any, kind: int) -> Iterator[tuple[bytes, int]]:
+        self._sequence = (self._sequence + 1) & 0x7FFFFFFF
+        message["header"].update(type=kind, flags=NLM_F_REQUEST | NLM_F_DUMP, sequence_number=self._sequence)
+        message.encode()
+        try:
+            self._socket.send(message.data)
+            while True:
+                data = self._socket.recv(_RECEIVE)
+                for offset, found_kind in _offsets(data, self._sequence):
+                    if found_kind == NLMSG_DONE:
+                        return
+                    if found_kind == NLMSG_ERROR:
+                        raise NetworkError("The kernel refused to list its ports or addresses.")
+                    yield data, offset
+        except OSError as error:
+            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+
+    def links(self) -> list[Any]:
+        """Return all ports (pyroute2 ``ifinfmsg``)."""
+        return self.dump(LinkMessage(), RTM_GETLINK)
+
+    def carriers(self) -> dict[str, KernelLink]:
+        """Return all ports by name, without what takes pyroute2 its time."""
+        found = (kernel_link(body) for body in self._bodies(LinkMessage(), RTM_GETLINK))
+        return {link.name: link for link in found if link}
+
+    def addresses(self) -> list[KernelAddress]:
+        """Return all addresses. There may be a thousand, for which pyroute2 would take 0.2 s."""
+        found = (kernel_address(body) for body in self._bodies(AddressMessage(), RTM_GETADDR))
+        return [address for address in found if address]
+
+    def route_to(self, address: bytes) -> KernelRoute:
+        """Return the way that the kernel's rules and routes choose for a packed address.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        self._sequence = (self._sequence + 1) & 0x7FFFFFFF
+        family = socket.AF_INET if len(address) == 4 else socket.AF_INET6
+        asked = _ROUTE.pack(family, 8 * len(address), 0) + _ATTRIBUTE.pack(4 + len(address), _RTA_DST) + address
+        header = _HEADER.pack(_HEADER.size + len(asked), RTM_GETROUTE, NLM_F_REQUEST, self._sequence, 0)
+        try:
+            self._socket.send(header + asked)
+            while True:
+                for kind, sequence, body in messages(self._socket.recv(_RECEIVE)):
+                    if sequence == self._sequence:
+                        return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
+        except OSError as error:
+            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+
+    def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
+        for data, offset in self._dumped(message, kind):
+            (length,) = _SEQUENCE.unpack_from(data, offset)
+            yield memoryview(data)[offset + _HEADER.size : offset + length]
+
+
+def carrier_of(flags: int) -> bool:
+    """Return whether interface flags say: up, with a carrier."""
+    return bool(flags & _IFF_UP and flags & _IFF_LOWER_UP)
+
+
+def kernel_link(body: memoryview) -> KernelLink | None:
+    """Return the port that a message tells of; None if it is a bridge's, which tells of its ports, not of carriers."""
+    family, _type, index, flags, _change = _LINK.unpack_from(body)
+    if family != socket.AF_UNSPEC:
+        return None
+    told = attributes(body[_LINK.size :])
+    name = told.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
+    info = attributes(memoryview(told.get(_IFLA_LINKINFO, b"")))
+    master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
+    part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
+    return KernelLink(index, name, told.get(_IFLA_ADDRESS, b""), carrier_of(flags), part_of)
+
+
+def _kernel_route(body: memoryview) -> KernelRoute:
+    _family, _prefixlen, kind = _ROUTE.unpack_from(body)
+    told = attributes(body[_ROUTE.size :])
+    device = int.from_bytes(told.get(_RTA_OIF, b""), sys.byteorder)
+    return KernelRoute(device, kind == _RTN_LOCAL, told.get(_RTA_GATEWAY, b""))
+
+
+def kernel_address(body: memoryview) -> KernelAddress | None:
+    """Return the address that a message tells of; None if it is malformed."""
+    family, prefixlen, _flags, _scope, index = _ADDRESS.unpack_from(body)
+    told = attributes(body[_ADDRESS.size :])
+    try:
+        local = told.get(_IFA_LOCAL) or told[_IFA_ADDRESS]
+        text = socket.inet_ntop(family, local)
+        peer = "" if told.get(_IFA_ADDRESS, local) == local else socket.inet_ntop(family, told[_IFA_ADDRESS])
+    except (KeyError, ValueError, OSError):
+        return None
+    _preferred, valid = _LIFETIMES.unpack_from(told.get(_IFA_CACHEINFO, b"\xff" * 8))
+    return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)
+
+
+def attributes(body: memoryview) -> dict[int, bytes]:
+    """Return the attributes of a message, by number; nested ones as they are."""
+    found: dict[int, bytes] = {}
+    offset = 0
+    while offset + 4 <= len(body):
+        length, kind = _ATTRIBUTE.unpack_from(body, offset)
+        if length < 4 or offset + length > len(body):
+            break
+        found[kind & 0x3FFF] = bytes(body[offset + 4 : offset + length])
+        offset += (length + 3) & ~3
+    return found
+
+
+def _offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
+    offset = 0
+    while offset + 16 <= len(data):
+        length, kind, _flags, number, _pid = _HEADER.unpack_from(data, offset)
+        if length < 16:
+            return
+        if number == sequence:
+            yield offset, kind
+        offset += (length + 3) & ~3
+
+
+class MonitorSocket:
+    """Hears of carrier and address changes. Non-blocking; a lost event is reported as :attr:`overrun`."""
+
+    def __init__(self) -> None:
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
+        self._socket.bind((0, _GROUPS))
+        self.overrun = False
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def hear_additions(self, on: bool) -> None:
+        """Hear of all added addresses, or of permanent ones only: the kernel tells each renewal like an addition."""
+        if on:
+            # The kernel has no program to detach where none was attached: that is no failure.
+            with contextlib.suppress(OSError):
+                self._socket.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+            return
+        kind = int.from_bytes(struct.pack("=H", RTM_NEWADDR), "big")  # the filter's machine is a big-endian one
+        program = (
+            (0x28, 0, 0, 4),  # load the message's type
+            (0x15, 0, 3, kind),  # no added address: accept
+            (0x30, 0, 0, _HEADER.size + 2),  # load its flags
+            (0x45, 1, 0, _IFA_F_PERMANENT),  # accept
+            (0x06, 0, 0, 0),  # drop
+            (0x06, 0, 0, 0xFFFFFFFF),  # accept
+        )
+        attach_filter(self._socket, program)
+
+    def receive(self) -> list[tuple[int, int, memoryview]]:
+        """Return the messages that have arrived, at most 64 datagrams a turn."""
+        found: list[tuple[int, int, memoryview]] = []
+        for _ in range(64):
+            try:
+                found.extend(messages(self._socket.recv(1 << 16)))
+            except BlockingIOError:
+                break
+            except OSError:  # ENOBUFS: events were lost; the caller looks at everything again
+                self.overrun = True
+                break
+        return found

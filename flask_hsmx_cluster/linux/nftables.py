@@ -1,0 +1,134 @@
+"""Runs ``nft``: replaces and removes our own tables, and lists the rule set."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import Any
+
+from ..errors import ClusterError
+
+#: What ``nft`` and ``ip`` may take, s. They take milliseconds.
+_TIMEOUT_S = 5.0
+#: Debian's packages of programs that have another name.
+_PACKAGES = {"nft": "nftables", "ip": "iproute2"}
+#: Lifetime of an address that is no lease.
+_FOREVER = 2**32 - 1
+_PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
+Address = IPv4Address | IPv6Address
+
+
+class ToolFailed(ClusterError):
+    """A program that is needed is not there, or refused."""
+
+    code = "tool"
+
+
+def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
+    """Run a program to its end and return what it printed.
+
+    :raises ToolFailed: it is not installed, refused, or took too long.
+    """
+    try:
+        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, errors="replace",
+                              timeout=timeout_s)
+    except FileNotFoundError:
+        name = Path(argv[0]).name
+        raise ToolFailed(f"{name} is not installed.", f"Install it (Debian: {_PACKAGES.get(name, name)}).") from None
+    except subprocess.TimeoutExpired:
+        raise ToolFailed(f"{argv[0]} did not end within {timeout_s:g} s.") from None
+    except OSError as error:
+        raise ToolFailed(f"{argv[0]} cannot be run: {error.strerror}.") from None
+    if done.returncode:
+        why = (done.stderr.strip() or done.stdout.strip() or f"it ended with {done.returncode}").splitlines()[0]
+        raise ToolFailed(f"{argv[0]}: {why[:200]}")
+    return done.stdout
+
+
+def replacement(name: str, body: str) -> str:
+    """Return what puts a table of the family ``inet`` in place of the one of that name, in one transaction.
+
+    :param body: its chains; empty: the table is removed.
+    """
+    table = f"table inet {name}"
+    # Declared first, so that there is always one to delete.
+    return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
+
+
+def replace_table(name: str, body: str) -> None:
+    """Put a table in place, or remove it (see :func:`replacement`).
+
+    :raises ToolFailed: the kernel refused; then all is as before.
+    """
+    run("nft", "-f", "-", stdin=replacement(name, body))
+
+
+def listed(name: str) -> str:
+    """Return a table of the family ``inet`` as the kernel has it; empty if it is not there.
+
+    :raises ToolFailed: it is not known.
+    """
+    tables = run("nft", "list", "tables", "inet").split("\n")
+    return run("nft", "list", "table", "inet", name) if f"table inet {name}" in tables else ""
+
+
+def ruleset() -> Any:
+    """Return all tables of the kernel as ``nft -j`` tells them.
+
+    :raises ToolFailed: they cannot be read.
+    """
+    try:
+        return json.loads(run("nft", "-j", "list", "ruleset") or "{}", strict=False)
+    except (ValueError, RecursionError):
+        raise ToolFailed("What nft says of the packet rules cannot be read.", "Update it (Debian: nftables).") from None
+
+
+def checked_address(text: object) -> Address:
+    """Return an address, which as text can be nothing else.
+
+    :raises ToolFailed: it is none.
+    """
+    try:
+        if not isinstance(text, str) or "%" in text:  # a zone may hold anything
+            raise ValueError
+        return ip_address(text)
+    except ValueError:
+        raise ToolFailed(f"{text!r:.60} is not an IP address.", "Correct the cluster's settings.") from None
+
+
+def checked_port(name: object) -> str:
+    """Return a network port's name that is safe in any configuration.
+
+    :raises ToolFailed: it is none.
+    """
+    if not isinstance(name, str) or not _PORT.fullmatch(name):
+        raise ToolFailed(
+            f"{name!r:.60} cannot be used here as the name of a network port.",
+            "Rename the port: letters, digits, dots, hyphens and underscores.",
+        )
+    return name
+
+
+def own_addresses() -> list[Address]:
+    """Return this machine's addresses that are no leases, hence its own."""
+    said = run("ip", "-json", "address", "show") or "[]"
+    try:
+        ports = json.loads(said, strict=False)  # a port's name may have any signs in it
+        return [
+            ip_address(found["local"])
+            for port in ports
+            for found in port.get("addr_info", ())
+            if "local" in found and found.get("valid_life_time") == _FOREVER
+        ]
+    except ValueError:
+        raise ToolFailed("What ip says of the addresses cannot be read.", "Has a port an odd name?") from None
+
+
+def matching(keyword: str, addresses: list[Address]) -> list[str]:
+    """Return matches, one for each family, of a header field (``saddr`` or ``daddr``) with a list of addresses."""
+    families = {"ip": IPv4Address, "ip6": IPv6Address}
+    found = {family: [str(each) for each in addresses if isinstance(each, kind)] for family, kind in families.items()}
+    return [f"{family} {keyword} {{ {', '.join(sorted(set(some)))} }}" for family, some in found.items() if some]

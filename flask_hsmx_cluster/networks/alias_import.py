@@ -1,0 +1,380 @@
+"""Imports IP aliases from a pasted list, a file or a spreadsheet: all of them, or none."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import re
+import unicodedata
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from ..errors import ChecksFailed, Finding, RequestRefused
+from ..settings import model, parsing, rules
+from ..translate import gettext as _
+from ..translate import ngettext
+from . import edit
+from .config import MAX_ALIASES
+from .edit import Json
+
+SEPARATORS = "\t;,|"
+#: Lines over which a row may go, where a cell in quotes has line breaks.
+ROW_LINES = 8
+#: What a column holds, by its name in lower-case letters alone.
+_COLUMNS = {
+    "address": "(public|external|virtual|alias|from|start|first)?(ipv?)?(ips?|ipv|addr|add?ress(es?)?|alias(es)?|range)"
+               "(prefix|cidr|(net)?mask)?|(ip|range)?(from|first|start)",
+    "last": "(ip|range)?(to|last|end|stop|until)(ip)?(address)?",
+    "prefix": "(sub)?(netz?|network)?maske?(bits|length)?|prefix(len|length)?|cidr|bits|length",
+    "port": "(network)?(port|interface)(name)?|iface|dev|nic",
+    "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose",
+}
+_COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
+#: A column with such a name may hold prefix lengths, wherever it stands.
+_LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr", re.I)
+#: Longest list and longest line, characters; most lines.
+MAX_LIST, MAX_LINE, MAX_LINES = 256 * 1024, 2000, 10_000
+#: Longest file, bytes: no character takes more than four.
+MAX_FILE = 4 * MAX_LIST
+#: Mistakes of a list that are told.
+TOLD = 10
+#: Lines that say nothing: comments, rules, empty rows, the fence of a code block, Excel's hint at the separator.
+_NOTHING = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
+#: After words like these an address is what the note speaks of: "NAT for 10.1.0.5", "was 10.0.0.3".
+_REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (to|->))\W*$", re.IGNORECASE)
+#: A note that begins like this may be a port that this gateway lacks.
+_LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|br|bond)[0-9][\w.]*", re.I)
+#: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
+_LIKE_A_PIECE = re.compile(
+    r"(([-–—~+&.:]+|to|and|bis|thru|through|until) ?\.?([0-9]{1,3}|[0-9a-f]{1,2})"
+    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])", re.I)
+#: A number at the beginning of a note, or set apart at its end, may be a prefix length.
+_LIKE_A_LENGTH = re.compile(
+    r"^(?:subnet |[(\[])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])|\D(?:,| /) ([0-9]{1,3}) ?$", re.I)
+
+
+# A table of IP aliases as a spreadsheet saves it: which line is its header, and what a row's cells say.
+
+
+@dataclass(frozen=True)
+class Header:
+    """The names of a table's columns, and what each holds (a key of ``_COLUMNS``; '' if that is not known)."""
+
+    separator: str
+    names: list[str]
+    kinds: list[str]
+
+    @property
+    def unknown(self) -> list[str]:
+        """The names of the columns that are left out."""
+        return [name for name, kind in zip(self.names, self.kinds, strict=True) if name and not kind]
+
+    def read(self, row: Sequence[str], ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
+        """Return the address in a row, and its note.
+
+        :raises ValueError: says in words what is wrong.
+        """
+        if any(row[len(self.kinds):]):
+            raise ValueError(_("It has more cells than the header. Put a note with a separator in quotes."))
+        said: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
+        for name, kind, cell in zip(self.names, self.kinds, row, strict=False):
+            if not name and parsing.address_in(cell) and not is_prefix(cell):
+                raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
+            if cell and cell != "-":
+                said[kind].append(cell)
+        if len(said["address"]) != 1:
+            raise ValueError(_("A row needs one address; this one has %(n)s.", n=len(said["address"])))
+        written = parsing.parse_address("-".join(said["address"] + said["last"])
+                                + "".join(f" /{cell.removeprefix('/')}" for cell in said["prefix"]))
+        for cell in said["port"]:
+            written = replace(written, port=parsing.port_of(written, cell, ports))
+        beside = self.kinds.index("address") + 1
+        for at, (name, kind, cell) in enumerate(zip(self.names, self.kinds, row, strict=False)):
+            number = cell.removesuffix(".0")
+            doubtful = not kind and written.prefix is None and (at == beside or _LIKE_A_PREFIX.search(name))
+            if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
+                raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
+        for cell in said[""] + said["note"]:
+            if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
+                raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
+            if not written.port and parsing.port(cell, ports) in ports:
+                raise ValueError(_("%(cell)s is a port. Put it in a column named port.", cell=cell))
+        return written, "".join(said["note"])
+
+
+def find_header(line: str) -> Header | None:
+    """Return the header that a line without addresses is: it names a column of addresses."""
+    separator = max(SEPARATORS, key=line.count)
+    try:
+        names, _lines = cells([line], separator)
+    except ValueError:
+        return None
+    kinds = [_kind(name) for name in names]
+    if len(names) == 1:  # blanks make no columns: the lines below are read by what is in them
+        words = [_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
+        return Header("", [], []) if kinds == ["address"] or (all(words) and "address" in words) else None
+    # A note has little room: of several columns that could be it, the first one is.
+    note = kinds.index("note") if "note" in kinds else None
+    kinds = ["" if kind == "note" and at != note else kind for at, kind in enumerate(kinds)]
+    return Header(separator, names, kinds) if "address" in kinds else None
+
+
+def cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
+    """Return the tidy cells of the row with which some lines begin, and how many lines it takes.
+
+    :raises ValueError: a quotation mark would swallow other rows.
+    """
+    # Only a cell that is never closed makes the reader ask for the empty line at the end.
+    reader = csv.reader((f"{line}\n" for line in (*lines, "")), delimiter=separator, skipinitialspace=True)
+    row = next(reader)
+    if reader.line_num > len(lines) or any(parsing.address_in(cell.partition("\n")[2]) for cell in row):
+        raise ValueError(_("A quotation mark is not closed on this line."))
+    return [parsing.tidy(cell) for cell in row], reader.line_num
+
+
+def is_prefix(cell: str) -> bool:
+    """Tell whether a cell is a netmask or a prefix length, whatever its column is called."""
+    return bool(re.fullmatch(rf"/ ?[0-9]+|{parsing.NETMASK}", cell, re.I))
+
+
+def _kind(name: str) -> str:
+    found = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
+    return found.lastgroup or "" if found else ""
+
+
+@dataclass
+class AliasList:
+    """What a list says.
+
+    :param rows: the aliases as they stand in settings; ``lines``: the number of each one's line.
+    :param left_out: titles and columns that were not read, in words.
+    """
+
+    rows: list[Json] = field(default_factory=list)
+    lines: list[int] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)
+
+    def as_dict(self) -> Json:
+        """Return the preview."""
+        return {"aliases": [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)],
+                "left_out": self.left_out}
+
+    def by_line(self, findings: Iterable[Finding], before: Json) -> list[Finding]:
+        """Return findings of the rules or the agent, each with the line that it is about.
+
+        :param before: the settings to which the list is added.
+        """
+        lines = {f"aliases.{at}": line for at, line in enumerate(self.lines, len(before.get("aliases", [])))}
+        return [replace(one, text=_("Line %(n)s: %(why)s", n=line, why=one.text))
+                if (line := lines.get(one.field.rpartition(".")[0])) else one for one in findings]
+
+
+def decoded(data: bytes) -> str:
+    """Return the text of a file in UTF-8, or in UTF-16 as Windows writes it.
+
+    :raises ClusterError: it is too long, or in a code page, which could only be guessed.
+    """
+    if len(data) > MAX_FILE:
+        raise _too_long()
+    try:
+        if b"\0" in data[:2]:  # UTF-16 without its mark
+            return data.decode("utf-16-le" if data[0] else "utf-16-be")
+        return data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8")
+    except UnicodeDecodeError as error:
+        raise RequestRefused(
+            _("Line %(n)s of the file cannot be read as text in UTF-8.", n=data.count(b"\n", 0, error.start) + 1),
+            _("Save it as UTF-8; in a spreadsheet, as “CSV UTF-8”.")) from None
+
+
+def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
+    """Read a list: on each line an address or a range and a note, or a table with a header.
+
+    :param port: of lines that name none.
+    :param ports: the names of this gateway's ports.
+    :raises ChecksFailed: names the lines that are wrong.
+    """
+    lines, port = _lines(text), parsing.port(port, ports)
+    headers = _headers(lines)
+    found, header, titles_end = AliasList(), None, min(headers, default=0)
+    wrong: list[Finding] = []
+    next_row = count = 0
+    for at, line in enumerate(lines):
+        if at < next_row or (at not in headers and _says_nothing(line, header)):
+            continue
+        if at in headers:
+            header = headers[at]
+            found.left_out += [_("The column “%(name)s” is left out.", name=name[:40]) for name in header.unknown]
+            continue
+        if at < titles_end and _is_title(line):
+            title = parsing.tidy(line).strip(',;" ')[:40]
+            found.left_out.append(_("Line %(n)s, “%(what)s”, is left out as a title.", n=at + 1, what=title))
+            continue
+        try:
+            if header and header.separator:
+                row, taken = cells(lines[at : at + ROW_LINES], header.separator)
+                next_row = at + taken
+                written, note = header.read(row, ports)
+            else:
+                written, note = _line(_in_order(line, ports), port, ports)
+            count += int(written.last) - int(written.first) + 1
+            if count > MAX_ALIASES:
+                raise ChecksFailed([Finding(
+                    "count", _("Line %(n)s: There can be %(most)s at most.", n=at + 1, most=MAX_ALIASES),
+                    _("Remove some."), "lines")])
+            rows = edit.aliases(written, written.port or port, note, ports)
+        except ValueError as error:
+            wrong.append(_wrong(at, line, str(error)))
+            continue
+        found.rows += rows
+        found.lines += [at + 1] * len(rows)
+    if wrong or not found.rows:
+        raise _refusal(wrong)
+    if len(found.left_out) > TOLD:
+        found.left_out[TOLD:] = [_("Left out besides: %(n)s.", n=len(found.left_out) - TOLD)]
+    return found
+
+
+def _lines(text: str) -> list[str]:
+    if len(text) > MAX_LIST or len(lines := parsing.seen(text).splitlines()) > MAX_LINES:
+        raise _too_long()
+    for at, line in enumerate(lines):
+        if len(line) > MAX_LINE:
+            raise _refusal([_wrong(at, line, _("It is longer than %(n)s characters.", n=MAX_LINE))])
+    return lines
+
+
+def _headers(lines: Sequence[str]) -> dict[int, Header]:
+    """Return the headers by their places. Above the first address the last one counts: the others are titles."""
+    found: dict[int, Header] = {}
+    begun = False
+    for at, line in enumerate(lines):
+        if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, "#;IP;Note" numbers its rows
+            continue
+        if parsing.address_in(line):
+            begun = begun or not _is_title(line)
+        elif header := find_header(line):
+            if not begun:
+                found = {at: header}
+            elif len(set(header.kinds) - {""}) > 1:  # else a row that lacks its address, with the note "Alias 3"
+                found[at] = header
+    return found
+
+
+def _is_title(line: str) -> bool:
+    """Tell whether a line above the header is no alias. A title may name a network: "Aliases in 10.0.0.0/24"."""
+    return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
+
+
+def _says_nothing(line: str, header: Header | None) -> bool:
+    line = parsing.tidy(line)
+    if header and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
+        return False  # room "#12" in a table's first column is no comment
+    return bool(_NOTHING.fullmatch(line))
+
+
+def _in_order(line: str, ports: Collection[str]) -> str:
+    """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
+    plain = parsing.tidy(line)
+    if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
+        raise ValueError(_("The number after the comma is not clear. Write a prefix length after a slash, "
+                           "and each address on a line of its own."))
+    separator = next((sign for sign in line.strip() if sign in SEPARATORS), ",")
+    try:
+        (address, *rest), _taken = cells([line.strip()], separator)
+        written = parsing.parse_address(address)
+    except ValueError:  # the separator is a part of the note
+        return plain
+    note: list[str] = []
+    port = ""
+    for cell in filter(None, rest):
+        if note and note[0].startswith("#"):
+            note.append(cell)
+        elif is_prefix(cell):
+            address += f" {cell}"
+        elif not (port or written.port) and parsing.port(cell, ports) in ports:
+            port = f"@{parsing.port(cell, ports)}"
+        else:
+            note.append(cell)
+    return f"{address}{port} {', '.join(note)}".strip()
+
+
+def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
+    """Return the address of a plain line, and its note."""
+    listed = line.removeprefix(f"{edit.kind('aliases')} ")
+    if listed != line:  # as `network list` prints it
+        written, rest = parsing.take(listed)
+        name, _blank, note = rest.partition(" ")
+        return replace(written, port=parsing.port_of(written, name, ports)), note
+    if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.address_in(line):
+        raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;port."))
+    written, rest = parsing.take(line)
+    name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
+    name = parsing.port(name.rstrip(",;"), ports)
+    if not written.port and name in ports and (port in ("", name) or not after):
+        written, rest = replace(written, port=name), after
+    if doubt := _doubt(written, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
+        raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
+    return written, rest.removeprefix("# ")
+
+
+def _doubt(written: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
+    """Return why a note may have been meant as something else; '' if nothing speaks for that."""
+    if found := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
+        return _("Write %(what)s right after the address, and only once.", what=found[0][:40])
+    if (second := parsing.address_in(note)) and not _REFERS.search(note.partition(second)[0]):
+        return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
+    if found := _LIKE_A_PIECE.match(note):
+        return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=found[0][:40])
+    found = _LIKE_A_LENGTH.search(note)
+    if found and written.prefix is None and (length := int(found[1] or found[2])) <= written.first.max_prefixlen:
+        return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
+    words = [] if written.port else re.findall(r"\w[\w.-]*", note)
+    for name in (parsing.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
+        if name != (written.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
+            return _("If %(port)s is the port, write @%(port)s after the address.", port=name[:40])
+    return ""
+
+
+def _wrong(at: int, line: str, why: str) -> Finding:
+    return Finding("malformed", _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
+                   _("Correct the line, or begin it with #."), "lines")
+
+
+def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
+    told = list(wrong[:TOLD])
+    if len(wrong) > TOLD:
+        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - TOLD)
+        told.append(Finding("malformed", more, _("Correct the first ones, and look again."), "lines"))
+    return ChecksFailed(told or [Finding(
+        "malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")])
+
+
+def _too_long() -> ChecksFailed:
+    text = _("The list is too long: more than %(n)s characters or %(lines)s lines.", n=MAX_LIST, lines=MAX_LINES)
+    return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
+
+
+# Add a list of IP aliases through the agent, or say what that would add: for command line and REST.
+
+
+def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: bool = False) -> Json:
+    """Return the preview of a list with its warnings and, unless it is a dry run, the agent's answer to saving it.
+
+    :param call: asks the agent.
+    :raises ClusterError: nothing was added.
+    """
+    held = call("settings")
+    if not held["formed"]:
+        raise RequestRefused(_("This gateway is not in a cluster."), _("Create one, or join one."))
+    ports = call("ports")["ports"]
+    found = read(lines, port, {one["name"] for one in ports})
+    wanted = edit.added(held["settings"], "aliases", found.rows)
+    try:
+        findings = rules.check(model.from_dict(wanted), {held["node_id"]: ports})
+        if any(one.blocking for one in findings):
+            raise ChecksFailed(findings)
+        answer = {} if dry_run else call("propose", settings=wanted, base_revision=held["revision"])
+    except ChecksFailed as error:
+        raise ChecksFailed(found.by_line(error.findings, held["settings"])) from None
+    warnings = found.by_line((one for one in findings if one.field.startswith("aliases")), held["settings"])
+    return {**answer, **found.as_dict(), "findings": [one.as_dict() for one in warnings]}

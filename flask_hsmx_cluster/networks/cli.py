@@ -1,0 +1,265 @@
+"""``flask cluster network ...``: what lives on the active gateway only, and the gateways' own addresses."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import IO, TypeVar
+
+import click
+
+from ..cli.base import Json, call, cluster, command, in_force, print_finding, print_json, propose, save, say
+from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
+from ..interfaces import edit as interfaces_edit
+from ..settings import parsing
+from ..text import status as text_status
+from ..text.status import unprobed
+from ..translate import gettext as _
+from ..translate import ngettext
+from . import alias_import, edit
+from .config import ADVERTISE
+
+T = TypeVar("T")
+#: Begins a line of the list that goes on with the entry above it.
+_BELOW = " " * 9
+
+
+@cluster.group("network")
+def network() -> None:
+    """Subscriber networks, IP aliases and routes, live on the active gateway only; and own addresses of both."""
+
+
+_network_command = partial(command, group=network)
+#: A shell splits ``10.0.0.7 255.255.255.0``: the arguments are put together again.
+_more = click.argument("more", nargs=-1, metavar="")
+
+
+@_network_command
+@click.option("--filter", "text", default="", help="Only those in which this text occurs.")
+def _list(text: str, as_json: bool) -> None:
+    """List networks, aliases and routes."""
+    found = edit.entries(in_force()["settings"], text)
+    if as_json:
+        return print_json({"entries": [vars(one) for one in found]})
+    advertises = any(one.advertise for one in found)
+    sent = {one["port"]: one for one in call("status")["router_advertisements"]} if advertises else {}
+    for one in found:
+        _print_entry(one)
+        if one.advertise:
+            state = text_status.state(sent.get(one.port))
+            kind = text_status.kind(one.advertise)
+            say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
+    if not found:
+        say(_("There is none."))
+    return None
+
+
+@_network_command
+@click.argument("address", metavar="ADDRESS/PREFIX")
+@click.argument("port", default="", metavar="PORT")
+@_more
+@click.option("--name", default="", help="What people call it.")
+@click.option("--advertise", type=click.Choice(ADVERTISE[1:]), help="Send router advertisements (IPv6).")
+@click.option("--dns", default="", metavar="ADDRESS", help="DNS server that they tell.")
+def add(
+    address: str, port: str, more: tuple[str, ...], name: str, advertise: str | None, dns: str, as_json: bool
+) -> None:
+    """Add a subscriber network: the gateway's ADDRESS in it, and the PORT, alike on both gateways."""
+    address, port = _address_and_port(address, port, *more)
+    row = _typed("networks.address", lambda: edit.network(address, port, name, advertise or "", dns, _ports()))
+    _save(lambda settings: edit.added(settings, "networks", [row]), as_json)
+
+
+@_network_command
+@click.argument("address")
+@click.argument("kind", type=click.Choice([*ADVERTISE[1:], "none"]))
+@click.option("--dns", default="", metavar="ADDRESS", help="DNS server that they tell.")
+def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
+    """Set the router advertisements of the network in which the gateway has ADDRESS (IPv6).
+
+    slaac: guests make their own addresses. stateless-dhcp: so they do, and ask DHCPv6 for the rest. dhcp: they ask
+    DHCPv6 for addresses.
+    """
+    word = "" if kind == "none" else kind
+    _save(lambda settings: _typed(
+        "networks.advertise", lambda: edit.with_advertisements(settings, address, word, dns)), as_json)
+
+
+@_network_command
+@click.argument("address", metavar="ADDRESS[/PREFIX]")
+@click.argument("port", default="", metavar="PORT")
+@_more
+@click.option("--note", default="", help="What it is for.")
+def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json: bool) -> None:
+    """Add an IP alias: one more ADDRESS of the active gateway, or a range such as 10.0.0.7-9, on PORT."""
+    address, port = _address_and_port(address, port, *more)
+    rows = _typed("aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, _ports()))
+    _save(lambda settings: edit.added(settings, "aliases", rows), as_json)
+
+
+@_network_command
+@click.argument("file", type=click.File("rb"))
+@click.option("--port", default="", help="Port of the lines that name none.")
+@click.option("--dry-run", is_flag=True, help="Say what would be added, and change nothing.")
+def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> None:
+    """Add many IP aliases from FILE (- for the input).
+
+    A line is ADDRESS[-LAST][/PREFIX][@PORT] and a note; a netmask will do for the prefix. Or FILE is a table (CSV)
+    whose header names its columns: address, netmask, port, note.
+    """
+    answer = alias_import.add(call, _text(file), port, dry_run)
+    if as_json:
+        return print_json(answer)
+    if dry_run:
+        say(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
+        for one in edit.entries(answer):
+            _print_entry(one)
+    else:
+        say(_("Saved as revision %(n)s.", n=answer["revision"]))
+        say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
+        if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
+            say(_("The other gateway is not reachable: it gets this as soon as it is."))
+        if answer["unprobed"]:
+            say(unprobed(answer["unprobed"]))
+    for text in answer["left_out"]:
+        say(f"  ! {text}", err=True)
+    for finding in answer["findings"]:
+        print_finding(Finding(**finding), err=True)
+    return None
+
+
+@_network_command
+@click.argument("destination", metavar="NETWORK/PREFIX")
+@click.argument("via", metavar="ROUTER")
+@_more
+@click.option("--port", default="", help="Port of the router's network, if it is not clear.")
+def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_json: bool) -> None:
+    """Add a route to a network behind a ROUTER in one of the shared networks."""
+    words = [destination, via, *more]
+    target, router = " ".join(words[:-1]).removesuffix(" via"), words[-1]
+    row = _typed("routes.destination", lambda: edit.route(target, router, port, _ports()))
+    _save(lambda settings: edit.added(settings, "routes", [row]), as_json)
+
+
+@_network_command
+@click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
+def remove(names: tuple[str, ...], as_json: bool) -> None:
+    """Remove networks and aliases by their addresses, routes by their networks.
+
+    Whole lines of `network list` will do; - reads them from the input.
+    """
+    if names == ("-",):
+        names = tuple(line for line in _text(sys.stdin.buffer).splitlines()
+                      if not line.startswith(_BELOW) or parsing.address_in(parsing.tidy(line).partition(" ")[0]))
+    _save(lambda settings: edit.removed(settings, names), as_json)
+
+
+@_network_command
+def interfaces(as_json: bool) -> None:
+    """Show the own addresses of both gateways: as they are to be, and as both kernels have them."""
+    told = interfaces_edit.report(in_force(), call("ports")["ports"], *_peer_ports())
+    if as_json:
+        return print_json(told)
+    for row in told["interfaces"]:
+        say(f"{row['port']:15} {', '.join(row['mine']) or '–':40} {', '.join(row['other']) or '–'}")
+    for one in told["read_back"]:
+        say(f"{'✓' if one['ok'] else '✕'} {one['port']}: {one['gateway']} {one['text']}.")
+    for text in told["unmatched"]:
+        say(f"! {text}")
+    if error := told["unanswered"]:
+        say(f"! {error['message']} {error['remedy']}")
+    return None
+
+
+@_network_command
+@click.argument("port")
+@click.argument("gateway")
+@click.argument("addresses", nargs=-1, metavar="[ADDRESS/PREFIX...]")
+@click.option("--apart/--together", default=None, help="Need not the two be in one subnet on this port?")
+def set_interface(
+    port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None, as_json: bool
+) -> None:
+    """Set the own ADDRESSES of a GATEWAY on PORT; without any they are left to its own network settings."""
+    read = _typed(f"interfaces.{port}", lambda: {"addresses": interfaces_edit.addresses(" ".join(addresses))})
+    held = in_force()
+    node_id = next((one["node_id"] for one in held["settings"]["nodes"] if one["name"] == gateway), None)
+    if node_id is None:
+        names = ", ".join(one["name"] for one in held["settings"]["nodes"])
+        raise ChecksFailed([Finding("malformed", _("No gateway is called %(name)s.", name=gateway),
+                                    _("Name one of these: %(names)s.", names=names))])
+    port = parsing.port(port, _ports())
+    wanted = interfaces_edit.with_addresses(held["settings"], port, {node_id: read["addresses"]}, apart)
+    save(held, wanted, as_json)
+
+
+@_network_command
+def fetch_interfaces(as_json: bool) -> None:
+    """Take the other gateway's present addresses over into the settings, for ports of identical names."""
+    held, (peer_ports, error) = in_force(), _peer_ports()
+    if error is not None:
+        raise error
+    told = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
+    peer_id = next(node["node_id"] for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"])
+    wanted, filled = held["settings"], {}
+    for row in told["interfaces"]:
+        if not row["other"] and (found := told["fetched"].get(row["port"])):
+            filled[row["port"]] = found
+            both = {held["node_id"]: list(row["mine"]), peer_id: found}
+            wanted = interfaces_edit.with_addresses(wanted, row["port"], both)
+    if not as_json:
+        for text in told["unmatched"]:
+            say(f"! {text}")
+    if not filled:
+        return print_json({"filled": {}, "unmatched": told["unmatched"]}) if as_json else say(_("Nothing to fill in."))
+    if as_json:
+        answer = propose(held, wanted)
+        return print_json({**answer, "filled": filled, "unmatched": told["unmatched"]})
+    return save(held, wanted, as_json)
+
+
+def _peer_ports() -> tuple[list[Json] | None, ClusterError | None]:
+    """Ask the other gateway for its ports; return why not, where it does not answer."""
+    try:
+        return call("peer_ports")["ports"], None
+    except ClusterError as error:
+        return None, error
+
+
+def _print_entry(one: edit.Entry) -> None:
+    say(f"{edit.kind(one.key):8} {one.address:28} {one.port:15} {one.remark}".rstrip())
+
+
+def _ports() -> set[str]:
+    return {one["name"] for one in call("ports")["ports"]}
+
+
+def _address_and_port(*arguments: str) -> tuple[str, str]:
+    """Return what belongs to the address, and the port unless that stands behind an ``@``."""
+    *before, last = [word for word in arguments if word] or [""]
+    text = " ".join([*before, last])
+    try:
+        if parsing.parse_address(text).port:
+            return text, ""
+    except ValueError:
+        return (" ".join(before), last) if before else (last, "")
+    raise click.UsageError(_("Missing argument 'PORT'."))
+
+
+def _text(file: IO[bytes]) -> str:
+    try:
+        return alias_import.decoded(file.read(alias_import.MAX_FILE + 1))
+    except OSError as error:
+        raise RequestRefused(_("The file cannot be read: %(why)s.", why=error), _("Is it another file?")) from None
+
+
+def _typed(field: str, read: Callable[[], T]) -> T:
+    try:
+        return read()
+    except ValueError as error:
+        raise ChecksFailed([Finding("malformed", str(error), _("Write it as `--help` says."), field)]) from None
+
+
+def _save(edit: Callable[[Json], Json], as_json: bool) -> None:
+    held = in_force()
+    save(held, edit(held["settings"]), as_json)

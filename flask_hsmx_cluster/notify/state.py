@@ -1,0 +1,75 @@
+"""What was told and what waits, kept over a restart of the agent: a small file in the state directory.
+
+No secret is in it. If it cannot be read, nothing was told yet; if it cannot be written, the agent goes on without.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from ..linux import file_io
+from ..linux.clock import Moment, boot_time_s
+from ..logs import Trouble
+from .policy import TargetState
+
+log = logging.getLogger(__name__)
+
+FILE_NAME = "notifications.json"
+#: More than a file of ours has, bytes.
+MOST = 8 * 1024 * 1024
+
+
+@dataclass
+class StateFile:
+    """What survives the agent.
+
+    :param voices: by name of the target.
+    :param seen: id of the newest event that was taken up; None: none was.
+    """
+
+    path: Path
+    voices: dict[str, TargetState] = field(default_factory=dict)
+    seen: int | None = None
+    _written: str = ""
+    _trouble: Trouble = field(default_factory=lambda: Trouble(log, "What was told is kept on disk again"))
+
+    @classmethod
+    def load(cls, directory: str) -> StateFile:
+        """Return what was kept in the state directory."""
+        path = Path(directory) / FILE_NAME
+        try:
+            with path.open("rb") as file:
+                data = json.loads(file.read(MOST))
+            now, passed_s = boot_time_s(), max(0.0, -Moment(**data["at"]).left_s())
+            voices = {str(name): TargetState.from_dict(one, now, passed_s) for name, one in data["voices"].items()}
+            return cls(path, voices, None if data["seen"] is None else int(data["seen"]))
+        except FileNotFoundError:
+            return cls(path)
+        except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+            log.warning("What was told before cannot be read, alarms are told anew: %s", error)
+            return cls(path)
+
+    def save(self) -> None:
+        """Write what is new."""
+        now = boot_time_s()
+        told = {name: voice.to_dict(now) for name, voice in self.voices.items()}
+        content = json.dumps([_without_ages(told), self.seen])
+        if content == self._written:
+            return
+        data = {"at": asdict(Moment.after()), "seen": self.seen, "voices": told}
+        try:
+            file_io.write(self.path, json.dumps(data))
+            self._written = content
+        except OSError as error:
+            self._trouble.failed(f"What was told cannot be kept on disk: {error}")
+        else:
+            self._trouble.over()
+
+
+def _without_ages(told: Mapping[str, Any]) -> Any:
+    return {name: {**one, "said": [{**said, "age_s": 0} for said in one["said"]]} for name, one in told.items()}

@@ -1,0 +1,1 @@
+"""PPPoE connections, which the active gateway dials."""

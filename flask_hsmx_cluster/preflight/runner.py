@@ -1,0 +1,68 @@
+"""Runs the checks of this gateway's own side, in their order."""
+
+from __future__ import annotations
+
+from ..agent.cluster import Cluster
+from ..arbiter.manager import ArbiterManager
+from ..files.preflight import check_files
+from ..firewall.manager import FirewallManager
+from ..interfaces.other_managers import check_managers, managers_of
+from ..peer.path_mtu import PathMtu
+from ..replication.manager import ReplicationManager
+from ..settings import rules
+from ..settings.model import Settings
+from ..settings.revisions import Heads
+from . import address_conflicts, checks
+from .checks import Report
+
+
+class LocalPreflight:
+    """The checks behind the verbs ``preflight`` and ``create``."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        firewall: FirewallManager,
+        mtu: PathMtu,
+        data: ReplicationManager | None,
+        arbiter: ArbiterManager | None,
+    ) -> None:
+        self._cluster, self._firewall, self._path_mtu = cluster, firewall, mtu
+        self._data, self._arbiter = data, arbiter
+
+    def run(self, settings: Settings | None, heads: Heads | None) -> Report:
+        """Check this gateway's side of settings, or only what does not depend on any."""
+        config = self._cluster.config
+        report, node_id, ports = Report(), self._cluster.node_id, self._cluster.hot.ports()
+        report.add("disk", list(checks.check_disk(config.state_dir)))
+        report.add("files", list(check_files(config)))
+        if self._arbiter is not None:
+            report.add("arbiter", list(self._arbiter.preflight()))
+        if settings is None:
+            return report
+        report.add("settings", rules.check(settings, {node_id: ports}) + rules.missing(settings))
+        if report.blocking:
+            return report  # the wire cannot tell anything about settings that make no sense
+        report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
+        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        if heads is None:
+            own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
+            report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))
+            if self._data is not None:
+                report.add("database", self._data.preflight(settings))
+        report.add(
+            "virtual_ip",
+            list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)),
+        )
+        self._firewall.preflight(report)
+        if heads is not None and self._cluster.has_peer(heads):
+            holes = self._path_mtu.findings()
+            if holes or self._path_mtu.measured:
+                report.add("path_mtu", holes)
+                report.checked["path_mtu"] = not holes
+        return report
+
+    def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
+        """Return who answers for an address, the other gateway of the cluster excepted."""
+        ours = self._cluster.hot.peer_macs().get(port)
+        return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac != ours]

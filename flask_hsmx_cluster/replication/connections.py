@@ -1,0 +1,324 @@
+"""Connections to both gateways' PostgreSQL, their errors, and access to the server's files."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import Any, Final
+
+import psycopg
+from psycopg import sql
+from psycopg.rows import TupleRow
+
+from ..errors import ClusterError, RequestRefused
+from .names import AGENT_ROLE
+
+_MIGRATE: Final = "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
+_CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
+#: By a pattern of PostgreSQL's message, the first that fits.
+_REMEDIES: Final = {
+    _CONFLICT: "A row of the passive gateway is in the way; PostgreSQL's log there names it. Delete it as the user "
+               "postgres after SET session_replication_role = replica, or drop an index that only this gateway has.",
+    "no partition of relation": "Create that partition on the passive gateway, too.",
+    "cannot truncate|must be owner of sequence": "Wait: the table's rows are replaced automatically.",
+    "violates .{0,20}constraint": "Give both gateways the same constraints, and the rows that these read.",
+    "permission denied for (table|view|function|schema|sequence)":
+        "Grant that right to the role hsmx_cluster_apply on the passive gateway.",
+    "invalid byte sequence|has no equivalent in encoding": "Convert that value to UTF-8 on the active gateway.",
+    "No space left": "Free some space on the disk of the passive gateway's database.",
+    "replicated column|target relation|invalid input|out of range|too long for type": _MIGRATE,
+}
+#: Of an error that a worker met, the server logs a line ``ERROR``, then lines with these marks.
+_ERROR: Final = re.compile(r"ERROR:\s+(.+)")
+_BELONGS: Final = re.compile(r"(DETAIL|HINT|QUERY|CONTEXT|STATEMENT):")
+_APPLIES: Final = "processing remote data for replication origin"
+_EXITED: Final = re.compile(r"logical replication .{0,30}\(PID ([0-9]+)\)")
+_TABLE: Final = re.compile(r'target relation "(.{1,130}?)"(?: |$)|COPY (.{1,63}?), line [0-9]')
+Connection = psycopg.Connection[TupleRow]
+#: A database that does not answer a connection by then is down, s.
+CONNECT_TIMEOUT_S = 2
+#: Our own sessions never wait for the other gateway: a commit that does would wait for what we are here to decide.
+#: Nor do they fill the server's log: advancing a slot writes three lines each time.
+#: They are a superuser's: a function in the host's schemas with a name of PostgreSQL's own must never be meant.
+SESSION = (
+    "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning "
+    "-c search_path=pg_catalog "
+    # Compiling a question about the catalogue takes longer than answering it.
+    "-c jit=off "
+    # A limit that the host has set for its own clients would end each attempt to copy a large database.
+    "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 "
+    # Nor do the host's other defaults count. Row security is to fail, not to hide rows.
+    r"-c default_transaction_isolation=read\ committed -c default_transaction_read_only=off -c row_security=off "
+    "-c standard_conforming_strings=on -c quote_all_identifiers=off -c array_nulls=on -c xmloption=content "
+    # With these, both servers write every value as the same text.
+    "-c TimeZone=UTC -c DateStyle=ISO,MDY -c IntervalStyle=postgres -c extra_float_digits=1 -c bytea_output=hex "
+    "-c xmlbinary=base64 -c lc_monetary=C"
+)
+QUIET = " -c log_min_messages=fatal"
+#: Parameters of a connection to another machine that is to be given up soon after that one has lost its power.
+PROMPT: dict[str, Any] = {
+    "keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3000,
+}  # fmt: skip
+#: How long a slot or the active gateway's disk may keep a gateway waiting, s.
+SLOT_PATIENCE_S: Final = 15.0
+#: Largest file that is read or written, bytes.
+MAX_BYTES = 1024 * 1024
+# What arrives may end early, when the server is killed: only the whole content ever gets the file's name.
+_WRITE = """
+umask 077
+target=$(readlink -f -- "$1")
+new=$target.hsmx_cluster
+rm -f -- "$new"
+trap 'rm -f -- "$new"' EXIT
+base64 -d >"$new"
+[ "$(sha256sum <"$new" | cut -c 1-64)" = "$2" ]
+if [ -e "$target" ]; then chmod --reference="$target" -- "$new"; fi
+sync -- "$new"
+mv -f -- "$new" "$target"
+sync -- "$(dirname -- "$target")"
+"""
+
+
+# Why PostgreSQL cannot store what comes from the other gateway: which table, in its own words, and what to do.
+
+
+def with_table(reason: str, table: str) -> str:
+    """Return PostgreSQL's message as one line that names the table."""
+    text = reason[:300] + (f" (table {table})" if table not in reason else "")
+    return "".join(filter(str.isprintable, text)).strip()
+
+
+def remedy_for(failure: str) -> str:
+    """Return what to do; "" if the message is not known here."""
+    return next((remedy for pattern, remedy in _REMEDIES.items() if re.search(pattern, failure)), "")
+
+
+def is_conflict(failure: str) -> bool:
+    """Return whether a row that only this gateway has is in the way."""
+    return bool(re.match(_CONFLICT, failure))
+
+
+def table_in(context: str) -> str:
+    """Return the table that an error's context names; "" if none."""
+    found = _TABLE.search(context)
+    return found[1] or found[2] if found else ""
+
+
+def failure_in(log: str) -> str:
+    """Return the last failure of a replication worker in a server's log.
+
+    What users wrote is in the log, too: each line is looked at once, whatever is in it.
+    """
+    found = reason = table = prefix = part = ""
+    for line in log.split("\n"):
+        if not line.startswith("\t"):  # else it goes on with the line before
+            if begins := _ERROR.search(line):
+                reason, table, prefix, part = begins[1], "", line[: begins.start()], "ERROR"
+            else:
+                part = belongs[1] if part and (belongs := _BELONGS.search(line)) else ""
+        if part == "CONTEXT":
+            table = table_in(line) or table
+            found = with_table(reason, table) if _APPLIES in line else found
+        elif (ended := _EXITED.search(line)) and f"[{ended[1]}]" in prefix:  # one that copies a new table
+            found = with_table(reason, table)
+    return found
+
+
+class DatabaseFailure(ClusterError):
+    """PostgreSQL does not answer, or refused what the cluster asked of it."""
+
+    code = "database"
+
+
+def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **parameters: Any) -> Connection:
+    """Return a connection in autocommit mode.
+
+    :param dsn: connection string of libpq.
+    :param name: shown as ``application_name``.
+    :param quiet: leave nothing in the server's log; for superusers.
+    :param parameters: more of libpq's, for example ``replication="database"``.
+    :raises DatabaseFailure: it does not answer within :data:`CONNECT_TIMEOUT_S`, or refuses.
+    """
+    with failures("PostgreSQL cannot be reached"):
+        return psycopg.connect(
+            dsn,
+            autocommit=True,
+            connect_timeout=CONNECT_TIMEOUT_S,
+            client_encoding="UTF8",  # else psycopg gives bytes for the text of a server with the encoding SQL_ASCII
+            application_name=name,
+            options=SESSION + (QUIET if quiet else ""),
+            **parameters,
+        )
+
+
+@contextmanager
+def failures(what: str) -> Iterator[None]:
+    """Turn errors of the driver into :class:`DatabaseFailure`; passwords of connection strings are not repeated."""
+    try:
+        yield
+    except psycopg.OperationalError as error:
+        line, remedy = _first_line(error), "See whether PostgreSQL runs, and its log."
+        if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # a power cut came amid a change of it
+            remedy = "Run `flask cluster database prepare` as root on this gateway."
+        raise DatabaseFailure(f"{what}: {line}", remedy) from None
+    except psycopg.Error as error:
+        cause = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
+        raise DatabaseFailure(f"{what}: {cause}", remedy_for(cause) or "See PostgreSQL's log.") from None
+
+
+def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
+    """Return the first field of the first row, None if there is none."""
+    row = connection.execute(query.encode(), parameters or None).fetchone()
+    return None if row is None else row[0]
+
+
+def table(schema: str, name: str) -> sql.Identifier:
+    """Return a qualified, quoted name."""
+    return sql.Identifier(schema, name)
+
+
+def _first_line(error: psycopg.Error) -> str:
+    text = error.diag.message_primary or str(error)
+    return text.strip().splitlines()[0][:200] if text.strip() else type(error).__name__
+
+
+# The two gateways between which data moves when one of them begins to follow the other.
+
+
+@dataclass(frozen=True)
+class Gateways:
+    """The two gateways, and the connections between them.
+
+    :param own: this gateway's database, as a superuser, in autocommit mode; ``open_own`` opens another such one.
+    :param peer: the active gateway's, as a role that may read the shared tables and peek at slots, in autocommit mode;
+        ``open_peer`` opens another one, with more of libpq's parameters.
+    :param conninfo: for the subscription: libpq's connection string to the active gateway.
+    """
+
+    own: Connection
+    peer: Connection
+    open_own: Callable[[], Connection]
+    open_peer: Callable[..., Connection]
+    conninfo: str = field(repr=False)
+    own_id: str
+    peer_id: str
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """What the active gateway had at one position of its WAL.
+
+    :param name: for ``SET TRANSACTION SNAPSHOT``.
+    """
+
+    position: str
+    name: str
+
+    def enter(self, peer: Connection) -> None:
+        """Let the transaction that ``peer`` has just begun see it."""
+        peer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        peer.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(sql.Literal(self.name)))
+
+
+@contextmanager
+def snapshot(gateways: Gateways, slot: str, patience_s: float) -> Iterator[Snapshot]:
+    """Give a snapshot of the active gateway that can be entered as long as this lasts.
+
+    A temporary slot gives it, and its position. It ends with its connection; streams continue from the slot that was
+    kept, which has all changes behind that position, too.
+
+    :param slot: name of the temporary slot.
+    :param patience_s: how long open transactions there are waited for.
+    :raises psycopg.errors.LockNotAvailable: one stays open for longer.
+    """
+    deadline = time.monotonic() + patience_s
+    parameters: dict[str, Any] = {"replication": "database"}
+    with gateways.open_peer(**parameters) as replication:
+        while True:
+            try:
+                created = replication.execute(
+                    sql.SQL("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')").format(
+                        sql.Identifier(slot))).fetchone()
+                break
+            except psycopg.errors.LockNotAvailable:
+                if time.monotonic() > deadline:
+                    raise
+        assert created is not None
+        yield Snapshot(str(created[1]), str(created[2]))
+
+
+def wait_for_flush(peer: Connection, position: str) -> None:
+    """A snapshot may show commits that are not on the active gateway's disk yet; it must not lose them later."""
+    deadline = time.monotonic() + SLOT_PATIENCE_S
+    while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
+        if time.monotonic() > deadline:
+            raise DatabaseFailure("The active gateway does not write its log to disk.", "See its disk and its log.")
+        time.sleep(0.02)
+
+
+# Files of the PostgreSQL server, read and written by the server itself.
+# Only its own user may write them, and the one who asks may be another user, or a process without any right. So a
+# superuser's connection is all that is needed. A file is replaced as a whole or not at all, whatever crashes.
+
+
+def read_file(connection: Connection, path: str) -> bytes | None:
+    """Return the content of a file of the server's machine, None if there is none.
+
+    :raises DatabaseFailure: the server may not read it.
+    :raises RequestRefused: it is larger than :data:`MAX_BYTES`.
+    """
+    with failures(f"PostgreSQL cannot read {path}"):
+        content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_BYTES + 1)
+    if content is None:
+        return None
+    if len(content) > MAX_BYTES:
+        raise RequestRefused(f"{path} is larger than {MAX_BYTES} bytes.", "See what is in it.")
+    return bytes(content)
+
+
+def write_file(connection: Connection, path: str, content: bytes) -> None:
+    """Replace a file of the server's machine; a new one may be read by the server's user only.
+
+    The content is in no statement: PostgreSQL's log may keep those, and it may be a private key.
+
+    :param path: absolute; a symbolic link stays, the file that it names is replaced.
+    :raises DatabaseFailure: the server may not write it; the old file is then unchanged.
+    :raises RequestRefused: the path is no plain absolute path, or the content is too large.
+    """
+    if not path.startswith("/") or not path.isprintable():
+        raise RequestRefused(f"{path!r:.100} is no absolute path.", "See PostgreSQL's settings.")
+    if len(content) > MAX_BYTES:
+        raise RequestRefused(f"{path} would be larger than {MAX_BYTES} bytes.", "See what is in it.")
+    program = shlex.join(["sh", "-euc", _WRITE, "sh", path, sha256(content).hexdigest()])
+    with failures(f"PostgreSQL cannot write {path}"), connection.transaction():
+        connection.execute("CREATE TEMPORARY TABLE hsmx_cluster_file (content bytea) ON COMMIT DROP")
+        with connection.cursor() as cursor:
+            with cursor.copy("COPY pg_temp.hsmx_cluster_file FROM STDIN") as copy:
+                copy.write_row((content,))
+            cursor.execute(sql.SQL(
+                "COPY (SELECT translate(encode(content, 'base64'), E'\\n', '') FROM pg_temp.hsmx_cluster_file) "
+                "TO PROGRAM {}").format(sql.Literal(program)))
+
+
+def remove_file(connection: Connection, path: str) -> bool:
+    """Remove a file of the server's machine, and return whether there was one.
+
+    :raises DatabaseFailure: the server may not.
+    """
+    if read_file(connection, path) is None:
+        return False
+    # It reads what it is sent, an empty line: else PostgreSQL may find nobody at the pipe's other end.
+    program = shlex.join(["sh", "-euc", 'cat >/dev/null; rm -- "$1"', "sh", path])
+    with failures(f"PostgreSQL cannot remove {path}"):
+        connection.execute(sql.SQL("COPY (SELECT) TO PROGRAM {}").format(sql.Literal(program)))
+    return True
+
+
+def data_file(connection: Connection, name: str) -> str:
+    """Return the path of a file in the server's data directory."""
+    return f"{fetch_one(connection, 'SHOW data_directory')}/{name}"

@@ -1,0 +1,253 @@
+"""The passive gateway begins to follow the active one: by an initial copy, or by a rejoin."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final
+
+import psycopg
+from psycopg import sql
+
+from ..errors import ClusterError
+from ..logs import Trouble
+from . import rejoin, subscriptions, timelines
+from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
+from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
+from .initial_copy import Amount, Copy, complete_indexes, left_s
+from .names import PUBLICATIONS, SCHEMA, slot_name
+from .promotion import Fork
+from .quarantine import archived_copies
+from .row_sql import Rows
+from .scope import Scope
+
+#: How long open transactions of the other gateway are waited for, s.
+PATIENCE_S: Final = 600.0
+_COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
+_COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
+log = logging.getLogger(__name__)
+
+
+# Forming with data: what the joining gateway has of its own is kept aside, then it becomes a copy of the other one.
+
+
+def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    """Keep aside, clear, and copy; at the end the subscriptions stream.
+
+    :param system: identifier of the other gateway's database, to be known as the one that this is a copy of.
+    :raises DatabaseFailure: it was interrupted; it can be begun again.
+    :raises SchemaMismatch: a table or column is missing here; nothing was touched.
+    """
+    with failures("The other gateway's data cannot be copied"):
+        _first_copy(gateways, scope, system, progress)
+
+
+def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    own, peer = gateways.own, gateways.peer
+    publications = [name for each in subscriptions.subscriptions(scope) for name in subscriptions.TAKES[each]]
+    tables = list(shared_tables(peer, publications, scope).values())
+    ours = list(counterparts(own, tables).values())
+    subscriptions.forget_subscriptions(own)
+    # They would keep all that is written by the copy; it is nobody's change.
+    subscriptions.drop_all_slots(own)
+    # First of all: a server that cannot reach the other one says so before anything is touched.
+    subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
+    progress.step = "keeps this gateway's own data aside"
+    _set_aside(own, tables)
+    timelines.note(own, peer)  # what the other gateway knew may be of another database
+    progress.step = "waits for open transactions of the other gateway"
+    try:
+        for name in subscriptions.subscriptions(scope):  # what they have kept until now is in the copy
+            subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
+        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", PATIENCE_S) as seen:
+            progress.step = "copies the other gateway's data"
+            began = time.monotonic()
+
+            def tell(done: Amount) -> None:
+                progress.done, progress.done_bytes, progress.tables_done = done.rows, done.bytes, done.tables
+                progress.total = max(progress.total, done.rows)
+                progress.left_s = left_s(began, done.bytes, progress.total_bytes)
+
+            copy = Copy(gateways, tables, tell)
+            total = copy.plan()
+            progress.total, progress.total_bytes, progress.tables = total.rows, total.bytes, total.tables
+            _clear(gateways, ours)
+            copy.leave_indexes()
+            copy.run(seen)
+            wait_for_flush(peer, seen.position)
+    except psycopg.errors.LockNotAvailable:
+        raise DatabaseFailure(
+            "A transaction on the active gateway has been open for too long, or one here holds a shared table.",
+            "End it, or wait for its end; the copy is begun again by itself.",
+        ) from None
+    progress.step, progress.left_s = "makes the indexes of the copied data", None
+    complete_indexes(own, gateways.open_own, ours)
+    subscriptions.make_slots(own, scope, gateways.peer_id)
+    for name in subscriptions.subscriptions(scope):
+        subscriptions.advance_origin(own, name, seen.position)
+    with own.transaction():
+        own.execute(_COPIED.encode(), (system,))
+        subscriptions.note(own, tables)
+        for name in subscriptions.subscriptions(scope):
+            own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
+
+
+def repair(own: Connection, open_own: Callable[[], Connection]) -> None:
+    """After an interrupted first copy that is not to be repeated: make what it left undone of the tables."""
+    complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
+
+
+def _set_aside(own: Connection, tables: Iterable[SharedTable]) -> None:
+    """Keep a copy of every shared table, unless an interrupted first copy has; from then on nothing here is whole."""
+    if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
+        return
+    with own.transaction():
+        archived_copies.begin_anew(own)  # of a cluster that it has left, perhaps
+        archived_copies.keep(own, [(each.schema, each.name) for each in tables if each.schema != SCHEMA])
+        own.execute(_COPYING)
+
+
+def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+    """Remove all shared rows."""
+    own, left = gateways.own, list(tables)
+    with contextlib.suppress(psycopg.errors.FeatureNotSupported), own.transaction():  # a local table refers to one
+        own.execute("SET LOCAL session_replication_role = replica")
+        whole = sql.SQL(", ").join(each.only for each in tables if not each.rows)
+        own.execute(sql.SQL("TRUNCATE {}").format(whole))
+        left = [each for each in tables if each.rows]
+    # Those that an interrupted copy has left: without them PostgreSQL refuses to delete from a published table.
+    complete_indexes(own, gateways.open_own, tables)
+    with own.transaction():
+        own.execute("SET LOCAL session_replication_role = replica")
+        for each in left:
+            own.execute(sql.SQL("DELETE FROM {} WHERE {}").format(each.only, Rows(each).condition))
+
+
+@dataclass
+class Progress:
+    """How far it is.
+
+    :param step: what is being done, in words; "" when nothing is.
+    :param copying: it is a first copy: until its end nothing here is whole.
+    :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
+        bytes of the other gateway's tables; ``tables_done`` and ``tables``: the same in tables.
+    :param left_s: time that is left, s; None while it cannot be said.
+    :param error: why it ended, if it did not succeed; ``remedy``: what to do about it, if that is known.
+    :param rejoined: how the last rejoin went: see :class:`.rejoin.Rejoined`.
+    """
+
+    step: str = ""
+    copying: bool = False
+    done: int = 0
+    total: int = 0
+    done_bytes: int = 0
+    total_bytes: int = 0
+    tables_done: int = 0
+    tables: int = 0
+    left_s: float | None = None
+    error: str = ""
+    remedy: str = ""
+    rejoined: dict[str, Any] | None = None
+
+
+@dataclass(frozen=True)
+class Other:
+    """Whom to follow.
+
+    :param dsn: how our server reaches the other gateway's database.
+    :param here: how this process does.
+    :param fork: where its data parted from ours, see :meth:`.worker.Replicator.fork`.
+    :param stalled: subscriptions whose rows are to be replaced, see :mod:`.subscriptions`.
+    """
+
+    own_id: str
+    peer_id: str
+    dsn: str = field(repr=False)
+    here: str = field(repr=False)
+    fork: dict[str, Any]
+    stalled: frozenset[str] = frozenset()
+
+    def connect(self, **parameters: Any) -> Connection:
+        """Open one more connection of this process."""
+        return connect(self.here, "hsmx_cluster follow", **parameters)
+
+
+class Following:
+    """Runs one attempt at a time, on a thread of its own.
+
+    :param open_connection: to this gateway's database.
+    :param scope: what is shared at present.
+    :param require_same: raises where this gateway's tables cannot take what the other one's hold.
+    :param follows: called when the subscriptions stream.
+    """
+
+    def __init__(
+        self,
+        open_connection: Callable[[], Connection],
+        scope: Callable[[], Scope],
+        require_same: Callable[[Connection, Connection], None],
+        follows: Callable[[], None],
+    ) -> None:
+        self._open = open_connection
+        self._require_same = require_same
+        self._scope = scope
+        self._follows = follows
+        self._thread: threading.Thread | None = None
+        self._progress = Progress()
+        self._trouble = Trouble(log, "The other gateway is followed again")
+
+    def state(self) -> dict[str, Any]:
+        """Return the progress of what is under way, or how the last attempt ended."""
+        return {**asdict(self._progress), "under_way": self.under_way()}
+
+    def under_way(self) -> bool:
+        return self._thread is not None and self._thread.is_alive()
+
+    def begin(self, other: Other) -> dict[str, Any]:
+        """Begin, unless it is under way."""
+        if not self.under_way():
+            self._progress = Progress("begins")
+            self._thread = threading.Thread(target=self._run, args=(other,), name="following", daemon=True)
+            self._thread.start()
+        return self.state()
+
+    def _run(self, other: Other) -> None:
+        progress = self._progress
+        try:
+            with self._open() as own, other.connect() as peer:
+                gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
+                self._require_same(own, peer)
+                if fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
+                    self._rejoin(gateways, other, progress)
+                else:
+                    progress.copying = True
+                    first_copy(gateways, self._scope(), other.fork["system"], progress)
+            self._follows()
+            progress.step = ""
+            self._trouble.over()
+        except ClusterError as error:
+            if other.stalled and isinstance(error, SchemaMismatch):  # the worker's own alarm tells of it
+                progress.step = ""
+                return
+            progress.error, progress.remedy = error.message, error.remedy
+            self._trouble.failed(f"The other gateway cannot be followed yet: {error.message}")
+        except Exception as error:
+            progress.error = str(error).strip().splitlines()[0] if str(error).strip() else type(error).__name__
+            self._trouble.failed(f"The other gateway cannot be followed yet: {progress.error}", unexpected=True)
+
+    def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
+        scope, fork = self._scope(), other.fork
+        where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
+        done = rejoin.rejoin(gateways, scope, where, stalled=other.stalled,
+                             progress=lambda step: setattr(progress, "step", step.text))
+        if any(done.ways[name] == "resume" for name in other.stalled):
+            return  # it has not helped
+        progress.rejoined = {
+            "ways": done.ways, "reasons": done.reasons, "kept": done.kept, "replaced": done.replaced,
+            "seconds": round(done.seconds, 3),
+        }  # fmt: skip
+        log.debug("This gateway has joined again: %s", progress.rejoined)

@@ -1,0 +1,130 @@
+"""The host's database and models, as found in what it gives the extension."""
+
+from __future__ import annotations
+
+import functools
+import re
+import sys
+from dataclasses import dataclass, field
+from typing import Any
+
+from flask import current_app
+from sqlalchemy import URL, Engine, MetaData
+from sqlalchemy.engine import make_url
+
+from ..config import ConfigVars
+from ..errors import ConfigError
+
+_OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
+
+
+@dataclass(frozen=True)
+class Models:
+    """The host's tables.
+
+    :param shared: those of the database that is replicated; None if none are known.
+    :param elsewhere: those of its other databases, by the name of their bind.
+    """
+
+    shared: MetaData | None
+    elsewhere: dict[str, MetaData] = field(default_factory=dict)
+
+
+def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
+    """Return the host's tables.
+
+    :param metadata: what the host has given itself.
+    :param url: of the shared database, if it is configured.
+    """
+    binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
+    if metadata is None:
+        bind = None if url else _bind(db)
+        found = binds.get(bind) if bind else getattr(db, "metadata", None)
+        metadata = found if isinstance(found, MetaData) else _only_base(db)
+    others = {name: each for name, each in binds.items() if each is not metadata and each.tables}
+    if not others:
+        return Models(metadata)
+    place = _place(make_url(url or url_of(db) or ""))
+    same = [others.pop(name) for name in list(others) if name in db.engines and _place(db.engines[name].url) == place]
+    if same:  # several binds may name one database
+        parts, metadata = [*filter(None, [metadata]), *same], MetaData()
+        for table in (table for part in parts for table in part.tables.values() if table.key not in metadata.tables):
+            table.to_metadata(metadata).info = table.info
+    return Models(metadata, {name or "default": each for name, each in others.items()})
+
+
+def _place(url: URL) -> tuple[object, ...]:
+    host = url.query.get("host", url.host)
+    here = host in (None, "localhost", "127.0.0.1", "::1", "/run/postgresql", "/var/run/postgresql")
+    return url.get_backend_name(), here or host, str(url.query.get("port", url.port or 5432)), url.database
+
+
+def _only_base(db: Any) -> MetaData | None:
+    """Return the tables of the one declarative base that is there. Flask-SQLAlchemy-Lite itself knows no models."""
+    if not hasattr(type(db), "engines"):
+        return None
+    from sqlalchemy.orm import DeclarativeBase, DeclarativeBaseNoMeta
+
+    found = {
+        base.metadata for kind in (DeclarativeBase, DeclarativeBaseNoMeta) for base in kind.__subclasses__()
+        if base.metadata.tables and not base.__module__.startswith("flask_hsmx_cluster.")
+    }  # fmt: skip
+    return found.pop() if len(found) == 1 else None
+
+
+def hide_from_alembic(*_sender: object) -> None:
+    """Keep Alembic from proposing to drop the cluster's tables. An app that has not loaded it does not pay for it."""
+    if "alembic.autogenerate" in sys.modules:
+        _register_comparator()
+
+
+@functools.cache
+def _register_comparator() -> None:
+    from alembic.autogenerate import comparators
+
+    def leave_out(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
+        ours = {name for name in schemas if _OUR_SCHEMAS.fullmatch(name or "")}
+        schemas -= ours  # Alembic 1.18 and later compare tables after this, earlier ones before
+        upgrade.ops[:] = [each for each in upgrade.ops if getattr(each, "schema", None) not in ours]
+
+    comparators.dispatch_for("schema")(leave_out)
+
+
+def is_postgresql(url: str | None) -> bool:
+    """Return whether a database can be replicated."""
+    return url is not None and make_url(url).get_backend_name() == "postgresql"
+
+
+def url_of(db: Any) -> str | None:
+    """Return the URL of the database behind a Flask-SQLAlchemy object or an engine."""
+    if db is None:
+        return None
+    if isinstance(db, Engine):
+        engine = db
+    else:
+        try:
+            bind = _bind(db)
+            engine = db.engines[bind] if bind else db.engine
+        except RuntimeError:
+            raise ConfigError(
+                f"The db given to HSMXCluster is not set up for the app {current_app.name!r}.",
+                "Call db.init_app(app), too, and give the db that the models use.",
+            ) from None
+    return str(engine.url.render_as_string(hide_password=False))
+
+
+def _bind(db: Any) -> str | None:
+    """Return which of Flask-SQLAlchemy's databases is meant, if there is no default one: the only one.
+
+    :raises ConfigError: there are several.
+    """
+    binds = current_app.config.get("SQLALCHEMY_BINDS") or {}
+    if not hasattr(type(db), "engines") or current_app.config.get("SQLALCHEMY_DATABASE_URI") or None in binds:
+        return None
+    if len(binds) > 1:
+        raise ConfigError(
+            f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
+            f"Set {ConfigVars.DATABASE_URL} to the URL of the one that is shared, and give its tables to HSMXCluster: "
+            "metadata=db.metadatas[...].",
+        )
+    return next(iter(binds), None)

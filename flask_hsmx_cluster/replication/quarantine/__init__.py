@@ -1,0 +1,1 @@
+"""Quarantine: rows that one gateway wrote and the other never received."""

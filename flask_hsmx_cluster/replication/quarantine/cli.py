@@ -1,0 +1,284 @@
+"""The commands of quarantine, bulk actions, comparison and archived copies."""
+
+from __future__ import annotations
+
+import sys
+import time
+from functools import partial
+
+import click
+
+from ...cli.base import Command, Function, Json, call, cluster, command, print_json, say
+from ...errors import AgentUnavailable, DataConflict, RequestRefused
+from ...extension import state as extension
+from ...signals import event_recorded
+from ...text import status as words
+from ...translate import gettext as _
+from ...translate import ngettext
+from ..cli import database
+from . import text as quarantine_words
+
+#: How often the state of a comparison is asked for, s.
+VERIFY_LOOK_EVERY_S = 0.5
+#: How often new events are asked for, s.
+WATCH_EVERY_S = 2.0
+#: How often the state of what is under way is asked for, s.
+LOOK_EVERY_S = 0.5
+
+
+@command
+def verify(as_json: bool) -> None:
+    """Compare the shared tables of both gateways, while writes go on. Ends with 1 if they differ."""
+    found = call("verify")
+    while found["under_way"]:
+        if found["progress"] and not as_json:
+            say(quarantine_words.progress(found).text, err=True)
+        time.sleep(VERIFY_LOOK_EVERY_S)
+        found = call("verified")
+    if found["error"]:
+        raise RequestRefused(found["error"], _("See whether both databases run."))
+    result = found["result"]
+    if as_json:
+        print_json(result)
+    else:
+        for one in result["tables"]:
+            if one["equal"] and quarantine_words.own(one):
+                continue
+            keys = "; ".join(",".join(key) for key in one["differing"])
+            say(f"{'=' if one['equal'] else '≠'} {one['table']}: {one['rows']} {keys}".rstrip())
+        say(_("Both gateways have the same data.") if result["equal"] else _("The data differs."))
+    if not result["equal"]:
+        sys.exit(1)
+
+
+def on_gateway(function: Function) -> Function:
+    """Add the option that names the gateway on which the rows lie."""
+    text = "Name of the gateway on which they lie. Default: this one."
+    return click.option("--on", "name", default="", metavar="GATEWAY", help=text)(function)
+
+
+def node_of(name: str) -> str:
+    """Return the id of a gateway by its name; empty for this one.
+
+    :raises RequestRefused: no gateway is called so.
+    """
+    if not name:
+        return ""
+    for node in (call("settings")["settings"] or {"nodes": []})["nodes"]:
+        if name in (node["name"], node["node_id"]):
+            return str(node["node_id"])
+    raise RequestRefused(_("No gateway is called %(name)s.", name=name), _("Look at `flask cluster status`."))
+
+
+@partial(command, group=database)
+@click.option("--after", type=click.IntRange(min=0), default=0, help="Begin after this row.")
+@click.option("--table", default="", help="Only rows of this table.")
+@click.option("--state", type=click.Choice(["kept", "reapplied", "discarded", "all"]), default="kept")
+@click.option("--row", type=click.IntRange(min=1), help="Show one row with its values.")
+@click.option("--rejoin", default="", metavar="BATCH", help="Only what was kept at one rejoin.")
+@click.option("--export", type=click.Choice(["csv", "json"]), help="Print all rows in this form.")
+@on_gateway
+def quarantine(
+    after: int, table: str, state: str, row: int | None, rejoin: str, export: str | None, name: str, as_json: bool
+) -> None:
+    """List what this gateway wrote and the other one never had."""
+    node = node_of(name)
+    if row is not None:
+        found = call("quarantine_row", row_id=row, node=node)
+        return print_json(found) if as_json else _print_row(found)
+
+    def ask(after: int, whole: bool = False) -> Json:
+        wanted = "" if state == "all" else state
+        return call("quarantine", after=after, node=node, table=table, state=wanted, batch=rejoin, whole=whole)
+
+    def piece(row_id: int, which: str, column: str, offset: int) -> Json:
+        return call("quarantine_value", row_id=row_id, which=which, column=column, offset=offset, node=node)
+
+    if export is not None:
+        write = quarantine_words.as_csv if export == "csv" else quarantine_words.as_json
+        rows = quarantine_words.every_row(lambda after: ask(after, True), ask(0, True), piece)
+        for line in write(rows):
+            click.echo(line, nl=False)
+        return None
+    found = ask(after)
+    if as_json:
+        return print_json(found)
+    for one in found["rows"]:
+        say(f"{one['id']}: {one['text']}")
+    say(quarantine_words.count(found["waiting"]))
+    for one in found["batches"]:
+        say(_("Kept at %(at)s: %(n)s, --rejoin %(batch)s", at=quarantine_words.moment(one["kept_at"]), n=one["rows"],
+              batch=one["batch"]))
+    if found["after"] is not None:
+        say(_("There are more: --after %(id)s", id=found["after"]))
+    for one in (call("status")["data"] or {}).get("quarantine", ()):
+        if one["waiting"] and one["node"] != found["node"]:
+            say(_("%(n)s on %(name)s: --on %(name)s", n=one["waiting"], name=one["name"]))
+    return None
+
+
+def _print_row(row: Json) -> None:
+    say(f"{row['id']}: {row['text']} ({quarantine_words.state(row['state'])})")
+    print_lines(quarantine_words.lines(row), _("before"), _("after"))
+
+
+def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *, err: bool = False) -> None:
+    for line in lines:
+        sign = "≠" if line.differs else " "
+        say(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
+
+
+@cluster.command("watch", cls=Command)
+@click.option("--after", type=click.IntRange(min=0), help="Begin behind this event. Default: with new ones.")
+@click.option("--once", is_flag=True, help="Print where to go on, and end.")
+def watch(after: int | None, once: bool) -> None:
+    """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
+    def show(_sender: object, **event: object) -> None:
+        say(f"{event['at']} {words.event_kind(str(event['kind']))}: {event['text']}")
+
+    with event_recorded.connected_to(show):
+        while True:
+            try:
+                after = extension().send_events(after)
+            except AgentUnavailable:
+                if once:
+                    raise
+            if once:
+                return say(str(after))
+            time.sleep(WATCH_EVERY_S)
+
+
+# The commands that decide on quarantined changes, one or many, and on what was put aside.
+
+
+def _many(function: Function) -> Function:
+    """Add the options that choose many rows."""
+    for option in (
+        click.option("--yes", is_flag=True, help="Do not ask."),
+        click.option("--rejoin", default="", metavar="BATCH", help="All that was kept at one rejoin."),
+        click.option("--table", default="", help="All of this table."),
+        click.option("--all", "everything", is_flag=True, help="All there are."),
+    ):
+        function = option(function)
+    return function
+
+
+@partial(command, group=database)
+@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@click.option("--overwrite", is_flag=True, help="Also where the row has been changed meanwhile; of one row only.")
+@_many
+@on_gateway
+def reapply(
+    row_ids: tuple[int, ...], overwrite: bool, everything: bool, table: str, rejoin: str, yes: bool, name: str,
+    as_json: bool,
+) -> None:
+    """Make changes of the quarantine on the active gateway. Ends with 1 if some do not fit."""
+    if len(row_ids) != 1:
+        if overwrite:
+            raise RequestRefused(_("Only one row at a time is overwritten."), _("Name one row."))
+        return _sweep("reapply", row_ids, everything, table, rejoin, yes, name, as_json)
+    try:
+        found = call("reapply", row_id=row_ids[0], overwrite=overwrite, node=node_of(name))
+    except DataConflict as error:
+        if not as_json:
+            print_lines(quarantine_words.conflict(error), _("quarantined"), _("present"), err=True)
+        raise
+    if as_json:
+        return print_json(found)
+    say(_("It is made."))
+    return None
+
+
+@partial(command, group=database)
+@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@_many
+@on_gateway
+def discard(
+    row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str, as_json: bool
+) -> None:
+    """Take changes of the quarantine off the list; they stay in the table, marked."""
+    if not row_ids:
+        return _sweep("discard", row_ids, everything, table, rejoin, yes, name, as_json)
+    found = call("discard", ids=list(row_ids), node=node_of(name))
+    if as_json:
+        return print_json(found)
+    say(ngettext("1 row is discarded.", "%(n)s rows are discarded.", found["discarded"]))
+    return None
+
+
+@partial(command, group=database)
+@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@_many
+@on_gateway
+def restore(
+    row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str, as_json: bool
+) -> None:
+    """Put discarded changes back on the list of what waits."""
+    _sweep("restore", row_ids, everything, table, rejoin, yes, name, as_json)
+
+
+def _sweep(
+    action: str, row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str,
+    as_json: bool,
+) -> None:
+    node = node_of(name)
+    if row_ids:
+        found = call("sweep", action=action, ids=list(row_ids), node=node)
+    elif everything or table or rejoin:
+        deed = quarantine_words.deeds()[action]
+        listed = call("quarantine", node=node, table=table, batch=rejoin, state=deed.state, limit=1)
+        if not listed["total"]:
+            raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
+        if not yes:
+            say(deed.effect, err=True)
+            click.confirm(deed.question % {"what": quarantine_words.changes(listed["total"])}, abort=True, err=True)
+        found = call("sweep", action=action, upto=listed["newest"], node=node, table=table, batch=rejoin)
+    else:
+        raise RequestRefused(_("No row was chosen."), _("Name rows, or say --table, --rejoin or --all."))
+    while found["under_way"]:
+        if not as_json:
+            say(quarantine_words.sweep(found).text, err=True)
+        time.sleep(LOOK_EVERY_S)
+        found = call("swept", node=node)
+    _print_swept(found, as_json)
+    if found["error"] or found["unfit"]:
+        sys.exit(1)
+
+
+def _print_swept(found: Json, as_json: bool) -> None:
+    if as_json:
+        return print_json(found)
+    say(quarantine_words.swept(found))
+    for one in found["reasons"]:
+        say(f"  {quarantine_words.reason(one['kind'])}: {one['rows']:,}; {one['id']}: {one['example']}")
+    if found["error"]:
+        say(_("Then it failed: %(why)s", why=f"{found['error']} {found['remedy']}".rstrip()), err=True)
+    return None
+
+
+@partial(command, group=database)
+@click.option("--delete", "delete", default="", metavar="NAME", help="Delete this set; it is gone then.")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@on_gateway
+def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
+    """List what was put aside before this gateway became a copy of the other one, or delete a part of it."""
+    node = node_of(name)
+    found = call("aside", node=node)
+    if delete:
+        kept = next((one for one in found["sets"] if one["name"] == delete), None)
+        if kept is None:
+            raise RequestRefused(_("There is nothing put aside by that name."), _("Look at the list again."))
+        if not yes:
+            click.confirm(_("Delete %(what)s for good?", what=quarantine_words.amount(kept)), abort=True, err=True)
+        gone = call("aside_delete", name=delete, node=node)
+        return print_json(gone) if as_json else say(_("It is deleted: %(what)s.", what=quarantine_words.amount(gone)))
+    if as_json:
+        return print_json(found)
+    if not found["sets"]:
+        say(_("Nothing is put aside."))
+    for kept in found["sets"]:
+        say(f"{kept['name']}: {quarantine_words.title(kept)}: {quarantine_words.amount(kept)}")
+        for one in kept["listed"]:
+            say(f"  {quarantine_words.look_command(found['database'], kept['name'], one['copy'])}")
+        say(f"  {quarantine_words.dump_command(found['database'], kept['name'])}")
+    return None

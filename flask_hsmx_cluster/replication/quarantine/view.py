@@ -1,0 +1,221 @@
+"""The replicator's view of quarantine and archived copies, in pages of bounded size."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing
+from typing import Any, Final
+
+from ...errors import DataConflict, RequestRefused
+from ..config import ReplicatorConfig
+from ..connections import Connection, DatabaseFailure, failures, fetch_one
+from ..names import SCHEMA
+from . import archived_copies, reapply, store
+from .store import Filter, QuarantinedRow, State
+
+#: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
+PAGE_BYTES: Final = 120_000
+#: Bytes of JSON of the values of one row of a list, and of one that is looked at by itself.
+BRIEF_BYTES: Final = 2_000
+WHOLE_BYTES: Final = 100_000
+#: Tables that a list can be narrowed down to.
+MOST_TABLES: Final = 200
+#: What is wider is told as JSON escapes, six bytes for each character.
+_WIDEST: Final = 6
+#: Rejoins that a list can be narrowed down to, the last ones.
+MOST_BATCHES: Final = 50
+_BATCHES = f"""
+SELECT batch::text, min(kept_at), count(*) FROM hsmx_cluster.quarantine
+WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 2 DESC LIMIT {MOST_BATCHES}
+"""
+_TABLES = f"""
+SELECT schema_name || '.' || table_name, count(*) FROM hsmx_cluster.quarantine
+WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MOST_TABLES}
+"""
+#: No further row is begun after this time, s: others want to ask the database, too.
+MAKE_S: Final = 1.0
+#: Characters of a value that are told at once: six bytes each must fit into one message between the agents.
+PIECE: Final = 80_000
+
+
+# Quarantine as it is told to people: in pages, each of them, and each row in it, of bounded size.
+
+
+def page(
+    own: Connection, only: Filter, *, after: int, limit: int, names: Mapping[str, str], whole: bool = False
+) -> dict[str, Any]:
+    """Return a page of rows, each also in words, and which tables have any.
+
+    :param after: the last page's ``after``.
+    :param names: what gateways are called, by node id.
+    :param whole: with long values, and without any counts, as an export needs them.
+    """
+    rows: list[dict[str, Any]] = []
+    size, following = 0, None
+    most = WHOLE_BYTES if whole else BRIEF_BYTES
+    # A value that was cut is still longer than a row may be: it is seen to have been shortened.
+    with closing(store.stream(own, only, after=after, limit=limit + 1, longest=most + 1)) as found:
+        for each in found:
+            told = tell(each, names, most)
+            size += len(json.dumps(told))
+            if rows and (size > PAGE_BYTES or len(rows) == limit):
+                following = int(rows[-1]["id"])
+                break
+            rows.append(told)
+    page = {"after": following, "rows": rows}
+    if whole:
+        return page
+    tables = [{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))]
+    batches = [{"batch": batch, "kept_at": at.isoformat(), "rows": count}
+               for batch, at, count in own.execute(_BATCHES, (only.state, only.state))]  # fmt: skip
+    return {**page, "total": store.count(own, only), "waiting": store.waiting(own), "tables": tables,
+            "batches": batches, "newest": store.newest(own)}  # fmt: skip
+
+
+def single(own: Connection, row_id: int, names: Mapping[str, str]) -> dict[str, Any]:
+    """Return one row with its values.
+
+    :raises RequestRefused: there is none.
+    """
+    found = store.row(own, row_id, WHOLE_BYTES + 1)
+    if found is None or found.schema_name == SCHEMA:
+        raise RequestRefused(f"There is no row {row_id} in quarantine.", "Look at the list again.")
+    return tell(found, names, WHOLE_BYTES)
+
+
+def tell(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, Any]:
+    """Return a row for people; ``shortened`` if values had to be.
+
+    :param most: bytes of JSON that its values may take.
+    """
+    told = row.as_dict()
+    values = {name: told[name] for name in ("key", "new_row", "old_row")}
+    count = sum(len(each) for each in (row.key, row.new_row, row.old_row) if each)
+    shortened = len(json.dumps(values)) > most
+    if shortened:
+        longest = max(16, most // (_WIDEST * count))
+        values = {name: each and {column: clip(value, longest) for column, value in each.items()}
+                  for name, each in ((name, getattr(row, name)) for name in values)}  # fmt: skip
+    return {**told, **values, "shortened": shortened, "text": store.describe(row, names)}
+
+
+def clip(value: str | None, longest: int) -> str | None:
+    """Return a text of at most that many characters, with ``…`` where it was cut."""
+    return value if value is None or len(value) <= longest else f"{value[: longest - 1]}…"
+
+
+class QuarantineView:
+    """Shows it, and does what people decide.
+
+    :param connection: returns a connection to this gateway's database.
+    :param open_peer: opens one to the other gateway's database, as the role that may read what is shared.
+    """
+
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        setup: Callable[[], ReplicatorConfig],
+        open_peer: Callable[[], Connection],
+    ) -> None:
+        self._connection = connection
+        self._setup = setup
+        self._open_peer = open_peer
+
+    # -- quarantine -------------------------------------------------------------------------------------------
+
+    def page(
+        self, after: int, limit: int, names: dict[str, str], table: str = "", state: str = "kept", batch: str = "",
+        whole: bool = False,
+    ) -> dict[str, Any]:
+        """Return a page of the quarantine, see :func:`.view.page`."""
+        only = Filter(state=state, table=table, batch=batch)
+        return page(self._connection(), only, after=after, limit=limit, names=names, whole=whole)
+
+    def row(self, row_id: int, names: dict[str, str]) -> dict[str, Any]:
+        """Return one row of the quarantine."""
+        return single(self._connection(), row_id, names)
+
+    def value(self, row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
+        """Return a part of one value of a row, and how many characters that has in all.
+
+        :raises RequestRefused: there is no such value.
+        """
+        found = store.piece(self._connection(), row_id, which, column, offset, PIECE)
+        if found is None:
+            raise RequestRefused("There is no such value in quarantine.", "Look at the list again.")
+        return {"text": found[0], "length": found[1]}
+
+    def count(self, **only: Any) -> dict[str, Any]:
+        """Return how many rows a filter lets through."""
+        return {"rows": store.count(self._connection(), _filter(only))}
+
+    def ids(self, after: int, limit: int, **only: Any) -> dict[str, Any]:
+        """Return which rows a filter lets through."""
+        return {"ids": store.ids(self._connection(), _filter(only), after=after, limit=limit)}
+
+    def mark(self, ids: list[int], before: State, after: State) -> dict[str, Any]:
+        """Note what became of rows."""
+        return {"marked": store.mark(self._connection(), ids, before, after)}
+
+    def make(self, row_id: int, there: bool, overwrite: bool, seen: str = "") -> dict[str, Any]:
+        """On the active gateway: make a quarantined change.
+
+        :param there: it lies in the other gateway's quarantine. It is read from there: it may have many MB.
+        """
+        with ExitStack() as stack:
+            self._make(self._source(there, stack), row_id, overwrite, seen)
+        return {"made": True}
+
+    def make_some(self, ids: list[int], there: bool) -> dict[str, Any]:
+        """On the active gateway: make quarantined changes, in this order, as far as time allows.
+
+        :return: ``made``, ids; and ``unfit``: of those that were not made, ``id``, ``kind`` and ``text``.
+        """
+        made: list[int] = []
+        unfit: list[dict[str, Any]] = []
+        until = time.monotonic() + MAKE_S
+        with ExitStack() as stack:
+            source = self._source(there, stack)
+            for row_id in ids:
+                try:
+                    self._make(source, row_id, overwrite=False)
+                    made.append(row_id)
+                except DataConflict as found:
+                    unfit.append({"id": row_id, "kind": found.kind, "text": found.message})
+                except RequestRefused as found:
+                    unfit.append({"id": row_id, "kind": "refused", "text": found.message})
+                except DatabaseFailure as found:  # of this row, by a trigger of the host's; or of everything
+                    if source.closed or not fetch_one(self._connection(), "SELECT hsmx_cluster.writable()"):
+                        raise
+                    unfit.append({"id": row_id, "kind": "database", "text": found.message})
+                if time.monotonic() > until:
+                    break
+        return {"made": made, "unfit": unfit}
+
+    def _source(self, there: bool, stack: ExitStack) -> Connection:
+        return stack.enter_context(self._open_peer()) if there else self._connection()
+
+    def _make(self, source: Connection, row_id: int, overwrite: bool, seen: str = "") -> None:
+        setup = self._setup()
+        wanted = reapply.request(source, row_id)
+        reapply.make(self._connection(), wanted, setup.scope, active_id=setup.node_id, overwrite=overwrite, seen=seen)
+
+    # -- aside ------------------------------------------------------------------------------------------------
+
+    def aside(self) -> dict[str, Any]:
+        """Return what was put aside, see :func:`.archived_copies.sets`."""
+        with failures("What was put aside cannot be looked at"):
+            connection = self._connection()
+            database = str(fetch_one(connection, "SELECT current_database()::text"))
+            return {"sets": [each.as_dict() for each in archived_copies.sets(connection)], "database": database}
+
+    def drop_aside(self, name: str) -> dict[str, Any]:
+        """Delete one set of what was put aside; it is gone then."""
+        with failures("What was put aside cannot be deleted"):
+            return archived_copies.drop(self._connection(), name).as_dict()
+
+
+def _filter(only: dict[str, Any]) -> Filter:
+    return Filter(**{**only, "ids": tuple(only.get("ids", ()))})

@@ -1,0 +1,82 @@
+"""Replica identity: how the passive gateway finds the row that an UPDATE or DELETE means.
+
+A published table without a fitting one refuses both statements on the active gateway. So the cluster sets it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from psycopg import sql
+
+from .catalog import Relation, SharedTable
+from .connections import Connection, fetch_one
+from .scope import digest
+
+#: From this version on PostgreSQL refuses generated columns in a replica identity.
+_GENERATED_REFUSED: Final = 180000
+_NOTE: Final = "INSERT INTO hsmx_cluster.identified VALUES ({}) ON CONFLICT DO NOTHING"
+_RESET: Final = b"""
+SELECT hsmx_cluster.identify(relation, NULL, 'DEFAULT') FROM hsmx_cluster.identified JOIN pg_class ON oid = relation
+"""
+#: An apply worker compares whole rows by the default operator class of each column's type.
+_EQUALITY: Final = """
+CREATE FUNCTION hsmx_cluster.same_text({type}, {type}) RETURNS boolean IMMUTABLE STRICT RETURN $1::text = $2::text;
+CREATE FUNCTION hsmx_cluster.hash_text({type}) RETURNS integer IMMUTABLE STRICT RETURN hashtext($1::text);
+CREATE OPERATOR hsmx_cluster.= (FUNCTION = hsmx_cluster.same_text, LEFTARG = {type}, RIGHTARG = {type});
+CREATE OPERATOR CLASS hsmx_cluster.{name} DEFAULT FOR TYPE {type} USING hash
+    AS OPERATOR 1 hsmx_cluster.=, FUNCTION 1 hsmx_cluster.hash_text({type})
+"""
+
+
+def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+    """Yield the statements that give tables a fitting replica identity. One that fits stays."""
+    incomparable: set[str] = set()
+    for table in tables:
+        whole_row_works = not left_out(connection, table)
+        whole = whole_row_works and (table.by_whole_row or (table.identity == "f" and _has_primary_key(table)))
+        if whole:
+            incomparable.update(name for column in table.every.values() for name in column.type.without_equality)
+        for relation in table.relations:
+            if identity := _full(relation) if whole else _by_key(relation, table):
+                yield sql.SQL("ALTER TABLE ONLY {} REPLICA IDENTITY {}").format(relation.identifier, identity)
+                if relation is table:
+                    yield sql.SQL(_NOTE).format(table.oid)
+    for name in sorted(incomparable):
+        yield sql.SQL(_EQUALITY).format(type=sql.SQL(name), name=sql.Identifier(f"text_ops_{digest(name)}"))
+
+
+def reset(connection: Connection) -> None:
+    """Give the tables whose replica identity the cluster has set the default one."""
+    if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
+        connection.execute(_RESET)
+
+
+def left_out(connection: Connection, table: SharedTable) -> list[str]:
+    """Return the columns because of which PostgreSQL cannot find a row by all its values."""
+    # An apply worker prefers the primary key to the whole row.
+    needed = {name for index in table.indexes if index.primary and index.immediate for name in index.columns}
+    strict = connection.info.server_version >= _GENERATED_REFUSED
+    return [
+        name for name, column in table.every.items()
+        if name in table.local or table.swapped(name) != name or (column.generated and (strict or name in needed))
+    ]  # fmt: skip
+
+
+def _has_primary_key(table: SharedTable) -> bool:
+    return table.key_index is not None and table.key_index.primary
+
+
+def _full(relation: Relation) -> sql.Composable | None:
+    return None if relation.identity == "f" else sql.SQL("FULL")
+
+
+def _by_key(relation: Relation, table: SharedTable) -> sql.Composable | None:
+    fitting = [one for one in relation.indexes
+               if one.columns == table.key and one.unique and one.plain and one.immediate]
+    if not fitting or any(one.chosen for one in fitting):
+        return None
+    if any(one.primary for one in fitting):
+        return None if relation.identity == "d" else sql.SQL("DEFAULT")
+    return sql.SQL("USING INDEX {}").format(sql.Identifier(fitting[0].name))

@@ -1,0 +1,359 @@
+"""Rows of shared tables replaced by the other gateway's, in one local transaction and in bulk.
+
+Which keys: those that this gateway changed and the other one never had, and those that the other one has changed since
+the fork. All other rows are equal already. The new rows come from one snapshot of the other gateway, taken at a known
+position of its WAL, from where its changes are followed afterwards. That position is stored as the progress of the
+subscription's origin by the same commit that replaces the rows: so a crash leaves either the old rows and the old
+position, or the new rows and the new position.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+from psycopg import sql
+
+from .catalog import Name, SharedTable, counterparts
+from .connections import Connection
+from .quarantine.reapply import CHANGED_ON_BOTH
+from .quarantine.store import FOUND_BY_COMPARISON, Source
+from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, text, unchecked
+from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
+
+#: Keys that are held in memory before they are written to a temporary table.
+MOST_HELD: Final = 50_000
+#: Rows that are fetched at once from the other gateway.
+FETCH: Final = 10_000
+
+_DIRTY: Final = """
+SELECT ARRAY(SELECT key ->> name FROM unnest(%s::text[]) AS name) FROM hsmx_cluster.dirty_key
+WHERE schema_name = %s AND table_name = %s AND key IS NOT NULL
+"""
+_DIRTY_TABLES: Final = b"""
+SELECT schema_name, table_name, bool_or(key IS NULL) FROM hsmx_cluster.dirty_key GROUP BY 1, 2
+"""
+_FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = %s AND table_name = %s"
+
+
+@dataclass
+class _Table:
+    """One table whose rows are being replaced.
+
+    A key is *known* where its row is here, or this gateway has changed it. Any other one is simply added.
+
+    :param shared: as the other gateway has it; ``here``: as this one has.
+    """
+
+    number: int
+    shared: SharedTable
+    here: SharedTable
+    whole: bool = False
+    #: Rows that are replaced, and rows that are new here.
+    known: int = 0
+    unknown: int = 0
+
+    def __post_init__(self) -> None:
+        self.theirs, self.ours = Rows(self.shared), Rows(self.shared, self.here)
+
+    def statement(self, template: str, **more: sql.Composable) -> sql.Composed:
+        """Return SQL in which ``t`` is the table, ``o`` an old row of it, ``n`` a new one, and ``k`` a key."""
+        shared, rows = self.shared, self.ours
+        stored_key = rows.stored("t", shared.key)
+        parts: dict[str, sql.Composable] = {
+            kind: sql.Identifier("pg_temp", f"hsmx_{kind}_{self.number}")
+            for kind in ("raw", "keys", "new", "saved", "kept")
+        }
+        noted = sql.SQL("EXISTS (SELECT FROM {} AS k WHERE k.known AND {})").format(
+            parts["keys"], rows.same(stored_key, rows.key("k")))
+        return sql.SQL(template).format(
+            **parts, **more, table=self.here.identifier, only=self.here.only, source=rows.source,
+            schema=shared.schema, name=shared.name, columns=identifiers(shared.columns), key=listed(rows.key("")),
+            touched=rows.condition if self.whole else sql.SQL("{} AND {}").format(rows.condition, noted),
+            n_columns=listed(rows.fields("n")), n_is_t=rows.same(rows.key("n"), stored_key),
+            n_is_o=rows.same(rows.key("n"), rows.key("o")), k_is_o=rows.same(rows.key("k"), rows.key("o")),
+        )  # fmt: skip
+
+    def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
+        """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
+        names = columns or self.shared.columns
+        return json_object(names, self.ours.fields(alias, map(self.shared.swapped, names)))
+
+
+class Replacement:
+    """Collects keys, fetches their rows, and puts them in place; within a transaction of ``own``.
+
+    :param own: connection to this gateway's database as a superuser, in a transaction.
+    :param peer: connection to the other gateway's, in a transaction of the snapshot.
+    :param tables: what the other gateway publishes.
+    :raises SchemaMismatch: a table or column is missing here.
+    """
+
+    def __init__(self, own: Connection, peer: Connection, tables: Sequence[SharedTable]) -> None:
+        self._own, self._peer = own, peer
+        here = counterparts(own, tables)
+        self._tables = {
+            (shared.schema, shared.name): _Table(number, shared, here[shared.schema, shared.name])
+            for number, shared in enumerate(tables)
+        }
+        self._held: dict[Name, set[tuple[bool, Key]]] = {}
+        self._count = 0
+        self._raw: set[Name] = set()
+        self.rows = 0
+
+    def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
+        """Note a row to replace; None, or a table without key: all rows of the table.
+
+        :param ours: this gateway changed it, not the other one.
+        """
+        table = self._tables[name]
+        if key is None or not table.shared.key:
+            table.whole = True
+            return
+        held = self._held.setdefault(name, set())
+        before = len(held)
+        held.add((ours, key))
+        self._count += len(held) - before
+        if self._count >= MOST_HELD:
+            self._flush()
+
+    def add_dirty(self) -> None:
+        """Note what a quarantine has left to replace."""
+        for schema, name, whole in self._own.execute(_DIRTY_TABLES).fetchall():
+            table = self._tables.get((schema, name))
+            if table is None:
+                continue
+            if whole:
+                self.add((schema, name), None, ours=True)
+            found = self._own.execute(_DIRTY, (list(table.shared.key), schema, name)).fetchall()
+            for (key,) in found:
+                self.add((schema, name), None if None in key else tuple(key), ours=True)
+
+    def add_differences(self, only: Collection[Name] | None = None) -> None:
+        """Note every row that differs, by comparing tables in the snapshot; nobody may write here meanwhile.
+
+        :param only: these tables; None: all.
+        """
+        for name, table in self._tables.items():
+            if only is not None and name not in only:
+                continue
+            shared, mirror = table.theirs, table.ours
+            if not table.shared.key:
+                if digest(self._own, mirror, Range()) != digest(self._peer, shared, Range()):
+                    self.add(name, None, ours=True)
+                continue
+            after: Key | None = None
+            while True:
+                part, there = next_chunk(self._peer, shared, after, CHUNK)
+                if digest(self._own, mirror, part) != there:
+                    here = row_digests(self._own, mirror, part)
+                    for key in differing(here, row_digests(self._peer, shared, part)):
+                        self.add(name, key, ours=True)
+                after = part.upto
+                if after is None:
+                    break
+
+    def fetch(self) -> None:
+        """Get the new rows of all keys noted."""
+        self._flush()
+        for name, table in self._touched():
+            self._run("CREATE TEMP TABLE {new} ON COMMIT DROP AS {source} WITH NO DATA", table)
+            if table.whole:
+                self._copy(table.theirs.source, table.statement("{new}"))
+            elif name in self._raw:
+                self._sort_keys(table)
+                if table.known:
+                    self._fetch_keys(table, known=True)
+            self._run("ANALYZE {new}", table)
+
+    def _sort_keys(self, table: _Table) -> None:
+        """Tell apart whose rows are here; in their order, so that neighbours are looked up and added together."""
+        with self._index_first():
+            self._run("CREATE TEMP TABLE {keys} ON COMMIT DROP AS SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
+                      "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
+                      "GROUP BY {key} ORDER BY {key}) AS k "
+                      "LEFT JOIN (SELECT {key}, true AS here FROM {source} AS o) AS o ON {k_is_o}", table)  # fmt: skip
+        self._run("ANALYZE {keys}", table)
+        counted = table.statement("SELECT count(*) FILTER (WHERE known), count(*) FILTER (WHERE NOT known) FROM {keys}")
+        table.known, table.unknown = self._own.execute(counted).fetchone() or (0, 0)
+
+    @contextmanager
+    def _index_first(self) -> Iterator[None]:
+        """A few keys of a large table: its index is the way, whatever the planner makes of a new temporary table."""
+        for name in ("enable_hashjoin", "enable_mergejoin"):
+            self._own.execute(f"SET LOCAL {name} = off".encode())
+        yield
+        for name in ("enable_hashjoin", "enable_mergejoin"):
+            self._own.execute(f"SET LOCAL {name} = on".encode())
+
+    def keep_bases(self) -> None:
+        """Note in the quarantine what its changes were based on, now that the other gateway's rows are at hand.
+
+        Where only this gateway changed a row, the other one's row is what it was at the fork. Where both did, nobody
+        has that value any more, and the quarantined change will be shown as a conflict.
+        """
+        # PostgreSQL has no statistics of a quarantine that was just written, and would take it for empty.
+        self._own.execute("SET LOCAL enable_nestloop = off")
+        for _, table in self._touched():
+            if table.whole or not table.shared.key:
+                continue
+            key = table.shared.key
+            keys = table.ours.renamed(table.ours.parsed(sql.SQL("q.key ->> {}").format(name) for name in key), key)
+            self._run("CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id AS kept_id, "
+                      "row_number() OVER (PARTITION BY q.batch, q.key ORDER BY q.id) = 1 AS is_first, {keys_of} "
+                      "FROM hsmx_cluster.quarantine AS q WHERE q.schema_name = {schema} AND q.table_name = {name} "
+                      "AND q.batch IN (SELECT batch FROM hsmx_cluster.dirty_key)", table, keys_of=keys)
+            self._run("ANALYZE {kept}", table)
+            self._run("UPDATE hsmx_cluster.quarantine AS q SET note = {both} FROM {kept} AS o JOIN {keys} AS k "
+                      "ON {k_is_o} WHERE k.ours AND k.theirs AND q.id = o.kept_id AND q.note = ''", table,
+                      both=sql.Literal(CHANGED_ON_BOTH))
+            self._run("UPDATE hsmx_cluster.quarantine AS q SET old_row = {new_row} FROM {kept} AS o "
+                      "JOIN {keys} AS k ON {k_is_o} JOIN {new} AS n ON {n_is_o} "
+                      "WHERE o.is_first AND NOT k.theirs AND q.id = o.kept_id "
+                      "AND q.operation IN ('update', 'delete') AND q.old_row IS NULL",
+                      table, new_row=table.as_json("n"))
+        self._own.execute("SET LOCAL enable_nestloop = on")
+
+    def keep_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
+        """Put the rows that are about to be overwritten into quarantine, where no slot tells what happened to them.
+
+        What a quarantine by slot has kept already is not kept again.
+
+        :param only: of these tables; None: of all.
+        """
+        kept = 0
+        for name, table in self._touched():
+            if only is not None and name not in only:
+                continue
+            rows = table.ours
+            old, new = row_text(rows.fields("o")), row_text(rows.fields("n"))
+            if table.shared.key:
+                same, nth = table.statement("{n_is_o}"), sql.SQL("1").format()
+            else:  # a row may be there several times
+                same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)
+                nth = sql.SQL("row_number() OVER (PARTITION BY {})").format(row_text(rows.fields("")))
+            kept += self._run(
+                "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
+                "schema_name, table_name, operation, key, new_row, old_row, note) "
+                "SELECT {batch}, {node}, {term}, 0, pg_current_wal_lsn(), now(), {schema}, {name}, "
+                "CASE WHEN n.nth IS NULL THEN 'insert' ELSE 'update' END, {row_key}, {row}, "
+                "CASE WHEN n.nth IS NOT NULL THEN {new_row} END, {found} "
+                "FROM (SELECT *, {nth} AS nth FROM ({select} AND {touched}) AS o) AS o "
+                "LEFT JOIN (SELECT *, {nth} AS nth FROM {new}) AS n ON {same} "
+                "WHERE (n.nth IS NULL OR {old_text} <> {new_text}) "
+                "AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key AS d WHERE d.schema_name = {schema} "
+                "AND d.table_name = {name} AND d.key = {row_key})",
+                table, same=same, nth=nth, old_text=old, new_text=new, select=rows.select(table.shared.columns),
+                batch=sql.Literal(batch), node=sql.Literal(source.node), term=sql.Literal(source.term),
+                row_key=table.as_json("o", table.shared.key), row=table.as_json("o"), new_row=table.as_json("n"),
+                found=sql.Literal(FOUND_BY_COMPARISON),
+            )  # fmt: skip
+        return kept
+
+    def apply(self) -> None:
+        """Put the new rows in the place of the old ones.
+
+        Rows that are gone, or whose unique values have changed, are deleted before any new one comes: such a value may
+        have moved from row to row. The others are updated where they are, which touches the fewest pages.
+        """
+        self._own.execute("SET LOCAL session_replication_role = replica")
+        with self._index_first():
+            for _, table in self._touched():
+                with unchecked(self._own, table.shared, table.here):
+                    self._apply(table)
+        for name in self._tables:
+            self._own.execute(_FORGET_DIRTY, name)
+
+    def _apply(self, table: _Table) -> None:
+        insert = "INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE SELECT {n_columns} FROM {new} AS n"
+        if not table.shared.key:
+            self._run("DELETE FROM {only} AS t WHERE {touched}", table)
+            self.rows += self._run(insert, table)
+        elif table.whole or table.known:
+            self._replace_known(table)
+            self.rows += self._run(insert + " WHERE NOT EXISTS (SELECT FROM {source} AS o WHERE {n_is_o})", table)
+        if table.unknown:
+            self.rows += self._fetch_keys(table, known=False)
+
+    def _replace_known(self, table: _Table) -> None:
+        """Delete and update. A row that is deleted to be inserted again keeps its local columns."""
+        shared, rows, local, pinned = table.shared, table.ours, table.here.local, table.here.pinned
+        self._run("CREATE INDEX ON {new} ({key})", table)
+        self._run("CREATE TEMP TABLE {saved} ON COMMIT DROP AS {select} WITH NO DATA", table,
+                  select=rows.select(shared.key + local))
+        self._run(
+            "WITH gone AS (DELETE FROM {only} AS t WHERE {touched} AND NOT EXISTS (SELECT FROM {new} AS n "
+            "WHERE {n_is_t} AND {before} = {after}) RETURNING {to_save}) INSERT INTO {saved} SELECT * FROM gone", table,
+            before=row_text(rows.stored("t", pinned)), after=row_text(rows.fields("n", pinned)),
+            to_save=listed(rows.stored("t", shared.key + local)),
+        )  # fmt: skip
+        # Mirrored columns are always set: the trigger swaps whatever they hold.
+        if others := [name for name in shared.columns if name not in pinned or shared.swapped(name) != name]:
+            self.rows += self._run(
+                "UPDATE {only} AS t SET ({others}) = ROW ({n_others}) FROM {new} AS n WHERE {n_is_t} "
+                "AND {before} <> {after}", table, others=identifiers(others), n_others=listed(rows.fields("n", others)),
+                before=row_text(rows.stored("t", others)), after=row_text(rows.fields("n", others)),
+            )  # fmt: skip
+        if local:
+            self._run("ANALYZE {saved}", table)
+            self.rows += self._run(
+                "INSERT INTO {table} ({columns}, {local}) OVERRIDING SYSTEM VALUE "
+                "SELECT {n_columns}, {o_local} FROM {saved} AS o JOIN {new} AS n ON {n_is_o}", table,
+                local=identifiers(local), o_local=listed(rows.fields("o", local)),
+            )  # fmt: skip
+
+    def _touched(self) -> list[tuple[Name, _Table]]:
+        return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
+
+    def _flush(self) -> None:
+        """Write the keys that are held to temporary tables."""
+        for name, held in self._held.items():
+            table = self._tables[name]
+            if name not in self._raw:
+                self._raw.add(name)
+                self._run("CREATE TEMP TABLE {raw} ON COMMIT DROP AS SELECT {key}, true AS ours FROM {source} AS o "
+                          "WITH NO DATA", table)
+            statement = table.statement("COPY {raw} FROM STDIN")
+            with self._own.cursor() as cursor, cursor.copy(statement) as copy:
+                for ours, key in held:
+                    copy.write_row((*key, ours))
+        self._held.clear()
+        self._count = 0
+
+    def _fetch_keys(self, table: _Table, *, known: bool) -> int:
+        """Get the rows of a table by their keys, some thousands at once, without a look at each key here.
+
+        :param known: those whose rows are to be replaced; else those that are added, straight to the table itself.
+        :return: how many there are.
+        """
+        rows, count = table.theirs, 0
+        into = table.statement("{new}" if known else "{table} ({columns})")
+        query = table.statement(
+            "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
+            "AS k GROUP BY part", size=sql.Literal(FETCH), known=sql.Literal(known),
+            arrays=listed(sql.SQL("array_agg({})::text").format(text(each)) for each in rows.key("k")),
+        )  # fmt: skip
+        with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
+            cursor.itersize = 1
+            cursor.execute(query)
+            for keys in cursor:
+                count += self._copy(sql.SQL("(SELECT n.* FROM {} AS k JOIN {} AS n ON {})").format(
+                    rows.keys(keys), rows.source, rows.same(rows.key("k"), rows.key("n"))), into)
+        return count
+
+    def _copy(self, query: sql.Composed, into: sql.Composed) -> int:
+        """Copy the result of a query on the other gateway to a table here; return how many rows."""
+        with self._peer.cursor() as there, self._own.cursor() as here:
+            with (
+                there.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source,
+                here.copy(sql.SQL("COPY {} FROM STDIN").format(into)) as target,
+            ):
+                for block in source:
+                    target.write(block)
+            return here.rowcount
+
+    def _run(self, template: str, table: _Table, **more: sql.Composable) -> int:
+        return self._own.execute(table.statement(template, **more)).rowcount

@@ -1,0 +1,152 @@
+"""SQL for the rows of a shared table.
+
+Queries and temporary tables call the host's columns ``c0``, ``c1`` and so on. So no name of the host's can collide with
+one of a query's own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+
+from psycopg import sql
+
+from .catalog import SharedTable
+from .connections import Connection
+
+#: Values of a table's key, as text.
+Key = tuple[str, ...]
+#: SQL for some values of one row.
+Fields = Sequence[sql.Composable]
+
+
+class Rows:
+    """The shared rows of one table.
+
+    :param table: as its publisher has it.
+    :param here: as its subscriber has it, if the rows are read there. Mirrored columns are swapped back then.
+    """
+
+    def __init__(self, table: SharedTable, here: SharedTable | None = None) -> None:
+        self.table = table
+        self._stored = here or table
+        self._swaps = here is not None
+        self._aliases = {name: f"c{place}" for place, name in enumerate((*table.columns, *self._stored.local))}
+        self._types = [table.every[name].type for name in table.key]
+
+    @property
+    def condition(self) -> sql.SQL:
+        """SQL that is true for the shared rows."""
+        return sql.SQL(f"({self.table.rows or 'true'})")
+
+    @property
+    def source(self) -> sql.Composed:
+        """SQL for FROM with the shared columns of the shared rows: the other gateway may read no others."""
+        return sql.SQL("({})").format(self.select(self.table.columns))
+
+    def select(self, columns: Sequence[str]) -> sql.Composed:
+        """Return a query for these columns of the shared rows. It ends with its WHERE, and calls the table ``t``."""
+        return sql.SQL("SELECT {} FROM {} AS t WHERE {}").format(
+            self.renamed(self.stored("t", columns), columns), self._stored.only, self.condition)
+
+    def stored(self, alias: str, columns: Iterable[str]) -> Fields:
+        """Return columns of the table itself."""
+        return [sql.Identifier(alias, self.table.swapped(name) if self._swaps else name) for name in columns]
+
+    def fields(self, alias: str, columns: Iterable[str] | None = None) -> Fields:
+        """Return columns of a query or a temporary table; by default all that are shared."""
+        names = self.table.columns if columns is None else columns
+        return [sql.Identifier(*filter(None, (alias, self._aliases[name]))) for name in names]
+
+    def key(self, alias: str) -> Fields:
+        """Return the key of a query or a temporary table."""
+        return self.fields(alias, self.table.key)
+
+    def renamed(self, values: Fields, columns: Iterable[str]) -> sql.Composed:
+        """Return a select list in which values stand for columns."""
+        return listed(sql.SQL("{} AS {}").format(*pair) for pair in zip(values, self.fields("", columns), strict=True))
+
+    def parsed(self, texts: Iterable[sql.Composable]) -> Fields:
+        """Return a key from its text."""
+        return [kind.cast(text) for kind, text in zip(self._types, texts, strict=True)]
+
+    def keys(self, arrays: Iterable[str | list[str]]) -> sql.Composed:
+        """Return SQL for FROM with keys.
+
+        :param arrays: for each column of the key, its values as text.
+        """
+        return sql.SQL("(SELECT {} FROM unnest({}) AS given ({}))").format(
+            self.renamed(self.parsed(self.key("given")), self.table.key),
+            listed(sql.SQL("{}::text[]").format(each) for each in arrays), listed(self.key("")))
+
+    def same(self, one: Fields, other: Fields) -> sql.Composed:
+        """Return the condition that two keys are equal."""
+        return sql.SQL(" AND ").join(self._each(one, "=", other))
+
+    def ordered(self, one: Fields, sign: str, other: Fields) -> sql.Composable:
+        """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
+        if len({kind.operators for kind in self._types}) == 1:
+            left, right = (listed(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
+                           for key in (one, other))
+            return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
+        # A comparison of rows takes all operators from one schema.
+        condition = self._each(one, sign, other)[-1]
+        steps = zip(self._each(one, f"{sign[0]}=", other), self._each(one, sign[0], other), strict=True)
+        for loose, strict in reversed(list(steps)[:-1]):
+            condition = sql.SQL("({} AND ({} OR {}))").format(loose, strict, condition)
+        return condition
+
+    def _each(self, one: Fields, sign: str, other: Fields) -> list[sql.Composed]:
+        return [sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
+                for kind, left, right in zip(self._types, one, other, strict=True)]
+
+
+def listed(parts: Iterable[sql.Composable]) -> sql.Composed:
+    """Return SQL separated by commas."""
+    return sql.SQL(", ").join(parts)
+
+
+def identifiers(names: Iterable[str]) -> sql.Composed:
+    """Return names, quoted and separated by commas."""
+    return listed(map(sql.Identifier, names))
+
+
+def text(value: sql.Composable) -> sql.Composed:
+    """Return SQL for a value as replication and quarantine write it. A cast to text differs for some types."""
+    template = 'CASE pg_catalog.num_nulls({0}) WHEN 0 THEN pg_catalog.concat({0}) COLLATE "default" END'
+    return sql.SQL(template).format(value)
+
+
+def row_text(values: Fields) -> sql.Composed:
+    """Return SQL for values as one text, by which all types can be compared."""
+    return sql.SQL("ROW({})::text").format(listed(values))
+
+
+def json_object(columns: Sequence[str], values: Fields) -> sql.Composed:
+    """Return SQL for a row as the quarantine stores it."""
+    return sql.SQL("jsonb_object({}::text[], ARRAY[{}]::text[])").format(list(columns), listed(map(text, values)))
+
+
+def checked_once(there: SharedTable, here: SharedTable) -> list[int]:
+    """Return the relations here whose CHECK constraints may refuse a row that the same ones hold there.
+
+    Such a constraint is ``NOT VALID``, or depends on the time or on another table.
+    """
+    passed = {check for relation in there.relations for check in relation.checks}
+    return [one.oid for one in here.relations if not all(one.checks.values()) and passed >= set(one.checks)]
+
+
+@contextmanager
+def unchecked(own: Connection, there: SharedTable, here: SharedTable) -> Iterator[None]:
+    """Store the other gateway's rows without the constraints of :func:`checked_once`. No other session notices."""
+    relations = checked_once(there, here)
+    if not relations:
+        yield
+        return
+    with own.transaction():
+        # No command suspends a CHECK, and one that was dropped could not be made valid again.
+        own.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(here.only))
+        own.execute("UPDATE pg_class SET relchecks = 0 WHERE oid = ANY(%s::oid[])", (relations,))
+        yield
+        own.execute("UPDATE pg_class c SET relchecks = (SELECT count(*) FROM pg_constraint "
+                    "WHERE conrelid = c.oid AND contype = 'c') WHERE oid = ANY(%s::oid[])", (relations,))

@@ -1,0 +1,600 @@
+"""The replicator: the worker that talks to PostgreSQL, with one method for each verb.
+
+Each thread that uses it has a connection of its own (:mod:`.worker` says which threads there are).
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from ..errors import ClusterError, Finding, RequestRefused
+from ..worker import AgentSocket, lines_to_agent
+from . import (
+    access,
+    checks,
+    commit_mode,
+    follow,
+    promotion,
+    schema,
+    subscriptions,
+    table_checks,
+    timelines,
+    write_fence,
+)
+from .checks import Checking
+from .commit_mode import FollowerMonitor, Pace
+from .config import PeerDatabase, ReplicatorConfig, setup_from
+from .connections import PROMPT, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
+from .follow import Following, Other
+from .names import FOLLOWING, SCHEMA, SUBSCRIPTION
+from .prepare import bring_up_to_date, renew_secrets
+from .quarantine import archived_copies
+from .quarantine import store as quarantine_store
+from .quarantine.view import QuarantineView
+from .requirements import not_listening, survey
+from .scope import Scope, mirror_trigger_sql
+from .sequences import Sequences
+from .subscriptions import ApplyStalls, Launcher
+from .verify import Verifying
+
+#: A demotion whose sessions do not end their transactions by then ends the sessions, s.
+DEMOTE_PATIENCE_S = 0.0
+log = logging.getLogger(__name__)
+#: The follower is looked at this often, s.
+WATCH_EVERY_S = 0.2
+#: What was asked for longer ago than this is not done any more, s: the database stood still, the agent went on.
+STALE_S = 2.0
+#: ... but these always are.
+ALWAYS = frozenset({"demote", "forget", "configure"})
+
+
+class Replicator:
+    """One gateway's database, as its agent wants it."""
+
+    def __init__(self) -> None:
+        self._setup: ReplicatorConfig | None = None
+        self._declared = Scope(())
+        self._connections = threading.local()
+        self._generation = 0
+        self._sequences: Sequences | None = None
+        self._promoting = threading.Lock()
+        self._promoter: Connection | None = None
+        self._numbered, self._numbering = False, threading.Lock()
+        self._given_up = False  #: shared data is not written here any more, and nobody waits for a commit of it
+        self._applied: dict[str, str] = {}  #: what a passive gateway has of the other one's WAL, by subscription
+        self._pinned = ("", "")  #: where the server and where this process finds the other server's certificate
+        self._peer_dsn = self._peer_here = ""  #: how the server and how this process reaches the other database
+        self._stalls, self._stalled = ApplyStalls(), False
+        self._read_only: list[Finding] = []  #: why the last promotion failed
+        self.watch = FollowerMonitor(self.connection, lambda: self.setup)
+        self.verifying = Verifying()
+        self._pace = Pace(
+            self._open,
+            lambda: connect(self._peer_here, "hsmx_cluster pace", **PROMPT),
+            lambda: [
+                subscriptions.slot_of(name, self.setup.node_id)
+                for name in subscriptions.subscriptions(self.setup.scope)
+            ],
+            lambda: self.setup.peer_id,
+        )
+        self._launcher = Launcher(lambda: self._open_peer("hsmx_cluster launcher"))
+        self.following = Following(
+            lambda: self._open(FOLLOWING),
+            lambda: self.setup.scope,
+            self._require_same,
+            lambda: self._pace.keep(anew=True),
+        )
+        self.checking = Checking(lambda: self._open(FOLLOWING))
+        self.keeper = QuarantineView(
+            self.connection, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine")
+        )
+
+    # -- set-up -----------------------------------------------------------------------------------------------
+
+    def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> dict[str, Any]:
+        """Take a set-up: make our schema, publications, guards, slots and the other gateway's access as it demands.
+
+        :param keep_lease: this gateway may be active: a lease that is still valid is kept. Else nobody may write.
+        """
+        self._setup = setup
+        self._generation += 1
+        self._forget_promoter()
+        connection = self.connection()
+        # A gateway whose node store was made anew is another one: the slots and positions here are of its former self.
+        former = schema.node_id(connection), schema.peer_id(connection)
+        if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
+            self._part(connection)
+        bring_up_to_date(connection)
+        schema.install(connection, setup.node_id, setup.peer_id)
+        self._declared = setup.scope
+        setup = self._setup = replace(setup, scope=table_checks.present(connection, setup.scope))
+        if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
+            promotion.demote(connection, DEMOTE_PATIENCE_S)
+        subscriptions.publish(connection, setup.scope)
+        access.grant_apply(connection)  # of tables and partitions that were made meanwhile, too
+        for statement in mirror_trigger_sql(setup.scope):
+            connection.execute(statement.encode())
+        write_fence.arm(connection, setup.scope)
+        if setup.peer is None:  # whoever joins next has nothing of this one's
+            connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
+        if setup.peer is not None:
+            self._admit(connection, setup.peer)
+            subscriptions.make_slots(connection, setup.scope, setup.peer_id)
+        self._sequences = Sequences(connection, setup.scope)
+        return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
+
+    def _forget_promoter(self) -> None:
+        with self._promoting:
+            if self._promoter is not None:
+                self._promoter.close()
+                self._promoter = None
+
+    def _admit(self, connection: Connection, peer: PeerDatabase) -> None:
+        """Let the other gateway's database in, and know it by its certificate."""
+        access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
+        access.grant_shared(connection)
+        if peer.certificate:
+            self._pinned = (access.pin_certificate(connection, peer.certificate), access.pin_here(peer.certificate))
+            self._reach_by(peer, peer.addresses)
+
+    def _reach_by(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
+        self._peer_dsn, self._peer_here = (
+            access.peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
+        )
+
+    def reach(self, addresses: Sequence[str]) -> dict[str, Any]:
+        """On the passive gateway: reach the other one's database by its addresses in this order from now on."""
+        peer = self.setup.peer
+        if peer is None or not self._peer_dsn or set(addresses) != set(peer.addresses) or self.following.under_way():
+            return {"changed": []}
+        self._reach_by(peer, addresses)
+        if changed := subscriptions.reach_by(self.connection(), self._peer_dsn):
+            self._pace.keep(anew=True)
+        return {"changed": changed}
+
+    def _part(self, connection: Connection) -> None:
+        """The former other gateway is one no longer: nothing is kept for it, and it comes in no more."""
+        commit_mode.set_name(connection, "")
+        subscriptions.forget_subscriptions(connection)
+        subscriptions.drop_all_slots(connection)
+        access.drop_access(connection)
+        self._peer_dsn = self._peer_here = ""
+
+    def stand_by(self, dsn: str, node_id: str) -> dict[str, Any]:
+        """Stay out, and keep all: nobody writes shared data, no commit waits for the other gateway, none is followed.
+
+        :param dsn: as for :meth:`forget`.
+        """
+        with connect(dsn) as connection:
+            if schema.node_id(connection) == node_id:
+                promotion.demote(connection, DEMOTE_PATIENCE_S)
+                subscriptions.disable(connection)
+        return {}
+
+    def forget(self, dsn: str, node_id: str) -> dict[str, Any]:
+        """Leave: guards, publications, subscriptions, slots, access and our schema go; the host's data stays.
+
+        What waits in the quarantine is nowhere else: it is put aside.
+        What another machine has left here, of which this disk is a copy, stays: it may hold a quarantine.
+
+        :param dsn: connection string of the agent's role; this process may never have been told a set-up.
+        """
+        with connect(dsn) as found:
+            if schema.node_id(found) != node_id:
+                return {}
+        self._setup = self._setup or ReplicatorConfig(dsn, node_id, None, Scope(()))
+        connection = self.connection()
+        commit_mode.set_name(connection, "")
+        subscriptions.forget_subscriptions(connection)
+        subscriptions.drop_all_slots(connection)
+        write_fence.disarm(connection)
+        follow.repair(connection, self._open)
+        access.drop_access(connection)
+        with connection.transaction():
+            if quarantine_store.waiting(connection):
+                archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))
+            subscriptions.unpublish(connection)
+            schema.remove(connection)
+        self._forget_promoter()
+        self._sequences = None
+        self._numbered = False  # the next cluster's table knows nothing of this run
+        return {}
+
+    def facts(self, dsn: str, certificate: str) -> dict[str, Any]:
+        """Return what the other gateway must know of this one's database.
+
+        :param dsn: connection string of the agent's role.
+        :param certificate: our server's, PEM.
+        """
+        with connect(dsn) as connection:
+            row = connection.execute(
+                "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int, "
+                "(SELECT system_identifier::text FROM pg_control_system())"
+            ).fetchone()
+        assert row is not None
+        return {**dict(zip(("port", "database", "version", "system"), row, strict=True)), "certificate": certificate}
+
+    def survey(self, dsn: str, scope: str, listen: list[str]) -> dict[str, Any]:
+        """Return what the other gateway must know of this one's database before both are joined.
+
+        :param scope: in its JSON form; the set-up may not have been given yet.
+        :param listen: own addresses on the links.
+        """
+        with connect(dsn) as connection:
+            return survey(connection, Scope.from_json(scope), listen)
+
+    def renew_secrets(self, dsn: str, path: str) -> dict[str, Any]:
+        """Give this gateway's server another certificate, and the agent another password.
+
+        :param path: of the credentials.
+        """
+        with connect(dsn) as connection:
+            renew_secrets(connection, Path(path))
+        return {}
+
+    def layouts(self, dsn: str, scope: str, names: list[str]) -> dict[str, Any]:
+        """Return how some shared tables look here."""
+        with connect(dsn) as connection, failures("The shared tables cannot be looked at"):
+            found = table_checks.declared_layouts(connection, Scope.from_json(scope))
+        return {"layouts": [layout.to_dict() for name, layout in found.items() if name in names]}
+
+    def check(self, passive: bool) -> dict[str, Any]:
+        """Begin to look at this gateway's database again, see :mod:`.checks`."""
+        setup = self.setup
+        peer_name = setup.peer.name if setup.peer else ""
+        looked_at = checks.Gateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
+        return self.checking.begin(looked_at, self._peer_here if passive else "")
+
+    def _require_same(self, connection: Connection, peer: Connection) -> None:
+        assert self.setup.peer is not None
+        checks.require_same(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
+
+    @property
+    def setup(self) -> ReplicatorConfig:
+        """The set-up.
+
+        :raises RequestRefused: none was given yet.
+        """
+        if self._setup is None:
+            raise RequestRefused("The replicator is not set up yet.", "Wait a moment.")
+        return self._setup
+
+    def connection(self) -> Connection:
+        """Return this thread's connection, opened anew where it was lost or the set-up has changed."""
+        kept = self._connections
+        if getattr(kept, "generation", None) != self._generation or kept.connection.closed:
+            if getattr(kept, "connection", None) is not None:
+                kept.connection.close()
+            kept.connection, kept.generation = self._open(), self._generation
+        connection: Connection = kept.connection
+        return connection
+
+    def close(self) -> None:
+        """Close the present thread's connection and the promoter's."""
+        self.connection().close()
+        self._forget_promoter()
+
+    def _open(self, name: str = "hsmx_cluster agent") -> Connection:
+        return connect(self.setup.dsn, name, quiet=True)
+
+    def _open_peer(self, name: str) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, name)
+
+    def _require_peer(self) -> None:
+        if not self._peer_here:
+            raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
+
+    # -- what a fail-over waits for ----------------------------------------------------------------------------
+
+    def promote(self, term: int, until_s: float) -> dict[str, Any]:
+        """Make this gateway the one that writes."""
+        with self._promoting:
+            ready = self._promoter
+            connection = self.connection() if ready is None or ready.closed else ready
+            sequences = self._sequences or Sequences(connection, self.setup.scope)
+            try:
+                fork = promotion.promote(connection, sequences, term, until_s, self._applied)
+            except DatabaseFailure as error:
+                text = f"Shared data is read-only on the active gateway. {error.message}"
+                self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
+                raise
+            self._applied, self._given_up, self._read_only = {}, False, []
+        return {"term": term, "lsn": fork.lsn, "synchronous": commit_mode.name(connection) == SUBSCRIPTION}
+
+    def _rehearse(self, sequences: Sequences) -> None:
+        """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
+        with self._promoting:
+            if self._promoter is None or self._promoter.closed:
+                self._promoter = self._open()
+            if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
+                promotion.rehearse(self._promoter, sequences)
+
+    def renew(self, term: int, until_s: float) -> dict[str, Any]:
+        """Extend the right to write. Where it has been lost in a crash of the server, or was never given because the
+        server was down, this gateway is promoted now.
+        """
+        if write_fence.renew(self.connection(), term, until_s):
+            promotion.rehearse_giving_up(self.connection())
+            return {"renewed": True}
+        self._number()  # before anybody writes: the other gateway must know a server that was put back
+        return {"renewed": False, **self.promote(term, until_s)}
+
+    def keep(self, term: int, until_s: float) -> dict[str, Any]:
+        """Extend the right to write, if this gateway has it: the agent, and this process with it, restart."""
+        return {"kept": write_fence.renew(self.connection(), term, until_s)}
+
+    def yield_data(self, patience_s: float, within_s: float) -> dict[str, Any]:
+        """Refuse writes, and wait until the other gateway has the last one.
+
+        :param patience_s: for transactions that are under way; then their sessions end.
+        :param within_s: for all together.
+        """
+        until = time.monotonic() + within_s
+        self._given_up = promotion.give_up(self.connection(), patience_s)
+        if self._sequences is not None and not self._sequences.all_visible:
+            self._sequences.now(self.connection()).tell(self.connection())
+        return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic())}
+
+    def confirm(self, patience_s: float) -> dict[str, Any]:
+        """Wait until the other gateway has what was written until now, and tell how long that took."""
+        began = time.monotonic()
+        ok = self._confirmed(patience_s)
+        took_s = time.monotonic() - began
+        return {
+            "confirmed": ok,
+            "took_s": took_s,
+            "writable": fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"),
+        }
+
+    def _confirmed(self, patience_s: float) -> bool:
+        return promotion.confirmed(
+            self.connection(), subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id), patience_s
+        )
+
+    def demote(self) -> dict[str, Any]:
+        """Let nobody write shared data here any more."""
+        if self._given_up:
+            commit_mode.set_name(self.connection(), "")
+        else:
+            promotion.demote(self.connection(), DEMOTE_PATIENCE_S)
+        return {}
+
+    def set_synchronous(self, on: bool) -> dict[str, Any]:
+        """Let commits wait for the other gateway, or no longer."""
+        if on:  # whoever has a write that both have confirmed has this run's number, too
+            self._number()
+        commit_mode.set_name(self.connection(), SUBSCRIPTION if on else "")
+        return {"on": on}
+
+    def _number(self) -> None:
+        """Give this run, and each life of the server in it, a number that the other gateway gets, too."""
+        with self._numbering:
+            if not self._numbered or not timelines.numbered(self.connection()):
+                timelines.number(self.connection(), self.setup.node_id)
+                self._numbered = True
+
+    # -- what is done every moment -----------------------------------------------------------------------------
+
+    def tend_active(self) -> dict[str, Any]:
+        """On the active gateway: complete a take-over, and tell the sequences."""
+        connection, setup = self.connection(), self.setup
+        if not promotion.settle(connection, setup.scope, setup.peer_id):
+            return {}
+        self._number()
+        if self._sequences is not None:
+            self._sequences = self._sequences.now(connection)
+            self._sequences.tell(connection)
+        connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
+        return {}
+
+    def tend_passive(self) -> dict[str, Any]:
+        """On the passive gateway: keep sequences ahead and the fork slots at the present position."""
+        connection, setup = self.connection(), self.setup
+        timelines.begin(connection)
+        self._read_only = []
+        if fetch_one(
+            connection, "SELECT current_setting('synchronous_standby_names') <> '' AND NOT hsmx_cluster.writable()"
+        ):
+            self.demote()  # the server was down when it was to be: else commits here would wait for ever
+        if self._sequences is not None:
+            self._sequences = self._sequences.now(connection)
+            self._rehearse(self._sequences)
+        streams = subscriptions.streams(connection)
+        # A row of this gateway's own that is in the way is not overwritten: a person decides.
+        self._stalled = self._stalls.look(streams, _boot_time_s()) and not is_conflict(checks.last_failure(connection))
+        for stream in streams:
+            if stream.reported_lsn != promotion.NOWHERE:
+                self._applied[stream.name] = stream.reported_lsn
+        # Before this gateway follows, its slots hold what the other one may never have had: that is for quarantine.
+        if self._follows(connection, streams) and not self.following.under_way():
+            subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
+            subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
+            if self._peer_here:
+                self._pace.keep()
+                self._launcher.look(connection, streams, time.monotonic())
+        return {"streams": [stream.__dict__ for stream in streams]}
+
+    def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
+        """Return whether all that is shared is followed; a rejoin that was interrupted leaves some of it."""
+        enabled = {stream.name for stream in streams if stream.enabled}
+        unfinished = fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
+        return enabled == set(subscriptions.subscriptions(self.setup.scope)) and not unfinished
+
+    def fork(self) -> dict[str, Any]:
+        """Return what the other gateway must know to rejoin: where our data parted from its own.
+
+        :raises RequestRefused: this gateway could not be promoted yet.
+        """
+        connection, setup = self.connection(), self.setup
+        if not promotion.settle(connection, setup.scope, setup.peer_id):
+            raise RequestRefused("The active gateway's database is not writable yet.", "It is tried again by itself.")
+        self._number()
+        row = connection.execute(
+            "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
+            "coalesce(own_lsn, '0/0')::text, peer_id, "
+            "(SELECT system_identifier::text FROM pg_control_system()) FROM hsmx_cluster.node"
+        ).fetchone()
+        assert row is not None
+        return dict(zip(("term", "lsn", "bulk_lsn", "own_lsn", "peer_id", "system"), row, strict=True))
+
+    def follow(self, fork: dict[str, Any]) -> dict[str, Any]:
+        """On the passive gateway: begin to follow the other one, unless that is under way. It goes on by itself.
+
+        :param fork: what :meth:`fork` returned there.
+        """
+        setup = self.setup
+        if setup.peer is None or not self._peer_dsn:
+            raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
+        if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
+            raise RequestRefused("This gateway has become the active one.")
+        self._applied = {}  # of a log that may not be the one that is followed from now on
+        due, self._stalled = self._stalled and not self.following.state()["error"], False  # that one is mended first
+        stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
+        other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
+        return self.following.begin(other)
+
+    def verify(self) -> dict[str, Any]:
+        """On the passive gateway: begin to compare the shared tables with the active one's."""
+        setup = self.setup
+        self._require_peer()
+        return self.verifying.begin(
+            lambda: self._open_peer("hsmx_cluster verify"), self._open, setup.scope, setup.node_id
+        )
+
+    def look(self) -> dict[str, Any]:
+        """Return the state of this gateway's database, for people."""
+        connection = self.connection()
+        with failures("The state of the database cannot be read"):
+            row = connection.execute(
+                b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
+                b"current_setting('server_version'), pg_database_size(current_database()), "
+                b"current_setting('data_directory')"
+            ).fetchone()
+        assert row is not None
+        keys = ("writable", "synchronous_standby", "version", "size_bytes", "directory")
+        following = self.following.state()  # first: what ends meanwhile must not look as if it were to be begun again
+        streams = subscriptions.streams(connection)
+        checked = self.checking.state()
+        urgent = [one.as_dict() for one in (*self._read_only, *not_listening(connection, self.setup.listen))]
+        return {**dict(zip(keys, row, strict=True)), "streams": [stream.__dict__ for stream in streams],
+                "follows": self._follows(connection, streams) and not self._stalled, "following": following,
+                "quarantined": quarantine_store.waiting(connection), "kept_last": quarantine_store.newest(connection),
+                "verify": self.verifying.state(),
+                "checks": {**checked, "findings": [*checked["findings"], *urgent]}}  # fmt: skip
+
+
+def _boot_time_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
+    """Return what the agent can ask for."""
+    return {
+        "configure": lambda setup, keep_lease: replicator.configure(setup_from(setup), keep_lease),
+        "stand_by": replicator.stand_by,
+        "forget": replicator.forget,
+        "facts": replicator.facts,
+        "survey": replicator.survey,
+        "layouts": replicator.layouts,
+        "renew_secrets": replicator.renew_secrets,
+        "check": replicator.check,
+        "promote": replicator.promote,
+        "renew": replicator.renew,
+        "keep": replicator.keep,
+        "yield": replicator.yield_data,
+        "confirm": replicator.confirm,
+        "demote": replicator.demote,
+        "set_synchronous": replicator.set_synchronous,
+        "tend_active": replicator.tend_active,
+        "tend_passive": replicator.tend_passive,
+        "reach": replicator.reach,
+        "fork": replicator.fork,
+        "look": replicator.look,
+        "follow": replicator.follow,
+        "verify": replicator.verify,
+        "quarantine": replicator.keeper.page,
+        "quarantine_row": replicator.keeper.row,
+        "quarantine_value": replicator.keeper.value,
+        "quarantine_count": replicator.keeper.count,
+        "quarantine_ids": replicator.keeper.ids,
+        "mark": replicator.keeper.mark,
+        "make": replicator.keeper.make,
+        "make_some": replicator.keeper.make_some,
+        "aside": replicator.keeper.aside,
+        "drop_aside": replicator.keeper.drop_aside,
+    }
+
+
+# The replicator's process: takes the agent's verbs from two sockets, answers on them, and ends with the agent.
+# The *prompt* socket carries what a fail-over waits for, one verb after the other; on it the state of the follower is
+# told several times a second, too. The *patient* socket carries all else.
+
+
+class ReplicationWorker:
+    """Serves the agent until it goes."""
+
+    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
+        self._replicator = Replicator()
+        self._verbs = verbs(self._replicator)
+        self._prompt, self._patient = prompt, patient
+        self._watching = threading.Event()
+
+    def run(self) -> None:
+        """Serve both sockets. Ends the process when the agent has closed one of them."""
+        threading.Thread(target=self._serve, args=(self._patient,), name="patient", daemon=True).start()
+        threading.Thread(target=self._watch, name="watch", daemon=True).start()
+        self._serve(self._prompt)
+
+    def _serve(self, line: AgentSocket) -> None:
+        while (message := line.read()) is not None:
+            answer = self._carry_out(message)
+            asked = {"id": message["id"], "verb": message["verb"], "term": message["arguments"].get("term")}
+            line.write(asked | answer)
+        os._exit(0)
+
+    def _carry_out(self, message: dict[str, Any]) -> dict[str, Any]:
+        verb = message["verb"]
+        try:
+            age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - message["at"]
+            if age_s > message.get("within_s", STALE_S) and verb not in ALWAYS:
+                raise RequestRefused(f"The database stood still for {age_s:.1f} s: what was asked for is out of date.")
+            with failures("PostgreSQL failed"):
+                result = self._verbs[verb](**message["arguments"])
+        except ClusterError as error:
+            return {"ok": False, "error": error.as_dict()}
+        except Exception as error:
+            log.exception("Verb %s failed", verb)
+            return {"ok": False, "error": ClusterError(f"{verb}: {error}".splitlines()[0][:300]).as_dict()}
+        if verb in ("promote", "renew"):
+            self._watching.set()
+        elif verb in ("yield", "demote", "forget"):
+            self._watching.clear()
+        return {"ok": True, "result": result}
+
+    def _watch(self) -> None:
+        """While this gateway is active: tell how the other one's database follows."""
+        while self._watching.wait():
+            time.sleep(WATCH_EVERY_S)
+            try:
+                found = self._replicator.watch.look()
+            except Exception as error:
+                log.debug("The follower cannot be looked at: %s", error)
+                found = {"streaming": False, "caught_up": False, "filled": True, "lag_bytes": 0, "kept_bytes": 0,
+                         "wal_status": "", "brake_ms": 0}  # fmt: skip
+            if self._watching.is_set():
+                self._prompt.write({"event": "follower", **found})
+
+
+def main() -> None:
+    # The host may set these for connections of its own, PGHOSTADDR or PGSERVICE for example.
+    for name in [name for name in os.environ if name.startswith("PG")]:
+        del os.environ[name]
+    ReplicationWorker(*lines_to_agent()).run()

@@ -1,0 +1,344 @@
+"""What the firmware wants to follow the role, as it states it: services, hooks, checks. It touches nothing.
+
+The same on both gateways: they run the same firmware.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import MISSING, asdict, dataclass, fields
+from ipaddress import ip_address
+from typing import Any, Self, TypeVar
+
+from ..errors import ConfigError
+
+#: When a hook is called.
+STEPS = ("before_active", "after_active", "before_passive", "after_passive")
+#: The descriptor on which the process that has the app is asked to call hooks, in its environment.
+RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
+#: Longest name, most parts of a command, longest part, most statements of a kind.
+NAME_MOST, PARTS_MOST, PART_MOST, STATED_MOST = 40, 100, 1000, 64
+#: A time limit is within these bounds, s.
+LIMIT_LEAST_S, LIMIT_MOST_S = 0.1, 60.0
+#: Most time between two health checks, s.
+EVERY_MOST_S = 3600.0
+#: By the kind of a guest check: what people call it, the form of its ``ask``, and the remedy for a wrong one.
+_GUEST_KINDS = {
+    "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "State a path, for example /welcome or :8080/welcome."),
+    "dhcp": ("DHCP", "", "Leave it out."),
+    "dns": ("DNS", r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", "State a name, for example www.example.com."),
+    "uplink": ("uplink", r" *\S.{0,200}", "State addresses with ports: 192.0.2.1:443, or with ipv6 [2001:db8::1]:443."),
+}
+
+Argv = tuple[str, ...]
+T = TypeVar("T", "Service", "Hook", "Check", "GuestCheck")
+
+
+@dataclass(frozen=True)
+class Service:
+    """A program that runs on the active gateway only, or on both.
+
+    Stated by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
+
+    :param name: what people call it.
+    :param runs_on: ``active`` or ``both``.
+    :param when: of those on the active gateway: started ``before`` the addresses come, or ``after`` it.
+    :param limit_s: one start or stop may take this long, s.
+    :param unit: a systemd unit.
+    :param run: a program that stays in the foreground.
+    :param start: starts it and ends; ``stop`` ends it; ``status`` ends with 0 if it runs, with another code if not.
+    :param refresh: of one that runs on both: brings what it keeps in the kernel up to date before the addresses come.
+    """
+
+    name: str
+    runs_on: str = "active"
+    when: str = "after"
+    limit_s: float = 10.0
+    unit: str = ""
+    run: Argv = ()
+    start: Argv = ()
+    stop: Argv = ()
+    status: Argv = ()
+    refresh: Argv = ()
+
+    def __post_init__(self) -> None:
+        _name(self)
+        _one_of(self, "runs_on", ("active", "both"))
+        _one_of(self, "when", ("before", "after"))
+        _limit(self)
+        for part in ("run", "start", "stop", "status", "refresh"):
+            _command(self, part)
+        if self.refresh and self.runs_on != "both":
+            raise _refuse(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
+        if not isinstance(self.unit, str):
+            raise _refuse(self, "unit must be a text", "For example kea.service.")
+        if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
+            raise _refuse(self, f"unit {self.unit!r:.60} is no name of a systemd unit", "For example kea.service.")
+        three = [self.start, self.stop, self.status]
+        if any(three) and not all(three):
+            raise _refuse(self, "start, stop and status belong together", "State all three.")
+        if sum(map(bool, (self.unit, self.run, self.start))) != 1:
+            raise _refuse(self, "it must be stated how to run it, in one way", "State unit, or run, or start.")
+
+
+@dataclass(frozen=True)
+class Hook:
+    """Something of the host's that is called at a change of role: a command, or a callable of the app's.
+
+    :param step: one of :data:`STEPS`.
+    :param order: lower ones are called first.
+    :param limit_s: it is ended after this time, s.
+    :param command: the program; empty for a callable.
+    :param number: which callable of the app's it is.
+    """
+
+    name: str
+    step: str
+    order: int = 0
+    limit_s: float = 1.0
+    command: Argv = ()
+    number: int = -1
+
+    def __post_init__(self) -> None:
+        _name(self)
+        _one_of(self, "step", STEPS)
+        _limit(self)
+        _command(self, "command")
+        if type(self.order) is not int:
+            raise _refuse(self, "order must be a whole number", "Lower ones are called first.")
+        if bool(self.command) == (self.number >= 0):
+            raise _refuse(self, "it has no command", "State the program and its arguments, as a list.")
+
+
+@dataclass(frozen=True)
+class Check:
+    """A look at this gateway's health, now and then: a command, or a callable of the app's.
+
+    :param every_s: from the end of one to the next, s.
+    :param limit_s: it is ended after this time, s, and has failed.
+    :param moves_role: while it fails here and not on the other gateway, this one is less healthy. Both roles must
+        evaluate it alike.
+    :param command: the program, which ends with 0 if all is well; empty for a callable.
+    :param number: which callable of the app's it is.
+    """
+
+    name: str
+    every_s: float = 5.0
+    limit_s: float = 2.0
+    moves_role: bool = False
+    command: Argv = ()
+    number: int = -1
+
+    def __post_init__(self) -> None:
+        _name(self)
+        _limit(self)
+        _limit(self, "every_s", LIMIT_LEAST_S, EVERY_MOST_S)
+        _command(self, "command")
+        if type(self.moves_role) is not bool:
+            raise _refuse(self, "moves_role must be True or False", "Correct it.")
+        if bool(self.command) == (self.number >= 0):
+            raise _refuse(self, "it is neither a function nor a command", "Give one of the two.")
+
+
+@dataclass(frozen=True)
+class GuestCheck:
+    """A ready-made check that asks what a guest would ask.
+
+    :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
+    :param port: the guests' network port. Its first shared address is asked.
+    :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
+    :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
+    """
+
+    kind: str
+    port: str
+    ask: str = ""
+    runs_on: str = "active"
+    name: str = ""
+    ipv6: bool = False
+    every_s: float = 5.0
+    limit_s: float = 4.0
+    moves_role: bool = True
+
+    def __post_init__(self) -> None:
+        _one_of(self, "kind", tuple(_GUEST_KINDS))
+        word, form, example = _GUEST_KINDS[self.kind]
+        if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
+            raise _refuse(self, "port must be the name of a network port", "For example lan0.")
+        object.__setattr__(self, "name", self.name or f"{word} on {self.port}{', IPv6' if self.ipv6 else ''}")
+        _name(self)
+        _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
+        _limit(self)
+        _limit(self, "every_s", LIMIT_LEAST_S, EVERY_MOST_S)
+        if type(self.moves_role) is not bool or type(self.ipv6) is not bool:
+            raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
+        if self.kind == "dhcp" and self.ipv6:
+            raise _refuse(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
+        if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
+            raise _refuse(self, f"ask must not be {self.ask!r:.60}", example)
+
+    def page(self) -> tuple[int, str]:
+        """Return TCP port and path of a portal."""
+        port, _, path = self.ask.partition("/")
+        return int(port[1:] or 80), f"/{path}"
+
+    def targets(self) -> list[tuple[str, int]]:
+        """Return address and TCP port of each host that an uplink is to reach."""
+        return [(host.strip("[]"), int(port)) for host, _, port in (one.rpartition(":") for one in self.ask.split())]
+
+    def _can_connect(self) -> bool:
+        if self.kind != "uplink":
+            return self.kind != "portal" or 0 < self.page()[0] < 65536
+        try:
+            return all((ip_address(host).version == 6) is self.ipv6 and 0 < tcp < 65536 for host, tcp in self.targets())
+        except ValueError:
+            return False
+
+
+@dataclass(frozen=True)
+class ServicesConfig:
+    """All that the firmware states.
+
+    :param runner: the command that loads the app and calls its callables; empty if there are none.
+    """
+
+    services: tuple[Service, ...] = ()
+    hooks: tuple[Hook, ...] = ()
+    checks: tuple[Check, ...] = ()
+    runner: Argv = ()
+    guest_checks: tuple[GuestCheck, ...] = ()
+
+    def __post_init__(self) -> None:
+        for what, names in (
+            ("Service", [one.name for one in self.services]),
+            ("Hook", [f"{one.name} ({one.step})" for one in self.hooks]),
+            ("Check", [one.name for one in self.checks] + [one.name for one in self.guest_checks]),
+        ):
+            if len(names) > STATED_MOST:
+                raise ConfigError(f"More than {STATED_MOST} of the kind {what} are stated.", "State fewer.")
+            for name in sorted(name for name in set(names) if names.count(name) > 1):
+                raise ConfigError(f"{what} {name} is stated twice.", "Give each its own name.")
+
+    def __bool__(self) -> bool:
+        return bool(self.services or self.hooks or self.checks or self.guest_checks)
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Self:
+        """Return what :meth:`to_json` gave.
+
+        :raises ConfigError: it is malformed.
+        """
+        try:
+            told = json.loads(text)
+            return cls(
+                tuple(service_from(one) for one in told["services"]),
+                tuple(_made(Hook, one) for one in told["hooks"]),
+                tuple(_made(Check, one) for one in told["checks"]),
+                tuple(str(part) for part in told["runner"]),
+                tuple(guest_check_from(one) for one in told.get("guest_checks", ())),
+            )
+        except (ValueError, KeyError, TypeError) as error:
+            raise ConfigError(f"What follows the role cannot be read: {error!r:.100}") from None
+
+
+def service_from(told: object) -> Service:
+    """Return a service as the host states it.
+
+    :raises ConfigError: it cannot work; names the field.
+    """
+    return _made(Service, told)
+
+
+def hook_from(told: object) -> Hook:
+    """Return a hook that is a command, as the host states it.
+
+    :raises ConfigError: it cannot work; names the field.
+    """
+    if isinstance(told, Mapping) and "number" in told:
+        raise ConfigError("Hook: a field 'number' is not known.", "Register callables by HSMXCluster.hook().")
+    return _made(Hook, told)
+
+
+def stated_hook(told: object) -> Hook:
+    """Return a hook in the form in which the agent passes it on.
+
+    :raises ConfigError: it is malformed.
+    """
+    return _made(Hook, told)
+
+
+def check_from(told: object) -> Check:
+    """Return a check in the form in which the agent passes it on.
+
+    :raises ConfigError: it is malformed.
+    """
+    return _made(Check, told)
+
+
+def guest_check_from(told: object) -> GuestCheck:
+    """Return a guest check as the host states it.
+
+    :raises ConfigError: it cannot work; names the field.
+    """
+    return _made(GuestCheck, told)
+
+
+def _made(kind: type[T], told: object) -> T:
+    word = kind.__name__
+    if not isinstance(told, Mapping):
+        raise ConfigError(f"{word}: {told!r:.60} is not a mapping.", "State its fields by name.")
+    known = {field.name for field in fields(kind)}
+    for name in told:
+        if name not in known:
+            raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
+    argvs: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
+    if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in told]:
+        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
+    try:
+        return kind(**argvs)
+    except TypeError:
+        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
+
+
+def _refuse(one: Any, problem: str, remedy: str) -> ConfigError:
+    return ConfigError(f"{type(one).__name__} {one.name!r:.60}: {problem}.", remedy)
+
+
+def _name(one: Any) -> None:
+    if not isinstance(one.name, str) or not 0 < len(one.name) <= NAME_MOST or not one.name.isprintable():
+        raise _refuse(one, f"its name must be printable and have 1 to {NAME_MOST} characters", "Choose another one.")
+
+
+def _one_of(one: Any, field: str, allowed: Iterable[str]) -> None:
+    if getattr(one, field) not in allowed:
+        raise _refuse(one, f"{field} must not be {getattr(one, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
+
+
+def _limit(one: Any, field: str = "limit_s", least: float = LIMIT_LEAST_S, most: float = LIMIT_MOST_S) -> None:
+    limit = getattr(one, field)
+    if type(limit) not in (int, float) or not least <= limit <= most:
+        raise _refuse(one, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
+
+
+def _encodable(text: str) -> bool:
+    try:
+        return bool(os.fsencode(text) or not text)
+    except UnicodeEncodeError:  # half a character, as JSON may hold it
+        return False
+
+
+def _command(one: Any, field: str) -> None:
+    argv = getattr(one, field)
+    if not isinstance(argv, tuple) or len(argv) > PARTS_MOST:
+        raise _refuse(one, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
+    for part in argv:
+        if not isinstance(part, str) or len(part) > PART_MOST or "\0" in part or not _encodable(part):
+            raise _refuse(one, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
+    if argv and not argv[0].startswith("/"):
+        raise _refuse(one, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x.")

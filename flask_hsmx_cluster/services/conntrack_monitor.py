@@ -1,0 +1,143 @@
+"""Whether the two conntrackd reach each other, and the alarms if they do not.
+
+Each gateway knows what arrives at its own. The two compare notes only while one of them misses something.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from ..agent.cluster import Cluster
+from ..agent.scheduler import Periodic
+from ..errors import ClusterError, RequestRefused
+from ..firewall.rules import CONNTRACKD
+from ..heartbeat.status import Showing, brought_up_to_date
+from ..linux.clock import boot_time_s
+from ..peer.rpc import PeerRPC
+from .participant_config import CABLES
+
+LOOK_EVERY_S = 5.0
+#: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
+ALARM_AFTER_S = 15.0
+#: The other gateway's report outlasts one lost request, s.
+BELIEVED_S = 8.0
+#: A gateway that does not know the request is of an older version. It is asked again after this time, s.
+REFUSED_S = 60.0
+_BREAK = "guests' connections break at a fail-over."
+
+
+@dataclass(frozen=True)
+class ConntrackReport:
+    """How a gateway's conntrackd is; by default, well.
+
+    :param hears: the other one's messages arrive.
+    :param blocked: the links that bring heartbeats and nothing for conntrackd.
+    """
+
+    runs: bool = True
+    hears: bool = True
+    blocked: tuple[str, ...] = ()
+
+    @classmethod
+    def parsed(cls, told: dict[str, Any]) -> ConntrackReport:
+        """Return what the other gateway has told.
+
+        :raises RequestRefused: it is no report.
+        """
+        match told:
+            case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
+                return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
+        raise RequestRefused("The report on conntrackd cannot be read.", "Are both gateways up to date?")
+
+
+def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Showing | None:
+    """Return the worst that is wrong between two gateways.
+
+    :param there: None: the other one does not tell. It may send no probes either, so single links are not judged.
+    """
+    remedy = f"Open {CONNTRACKD}/udp between the gateways on the sync and the backup link, in both directions."
+    if there is not None and not there.runs:
+        return Showing("conntrack_sync", "warning", f"conntrackd does not run on {peer}: {_BREAK}",
+                       f"Run `flask cluster services` on {peer}. Is conntrackd installed and switched on?")  # fmt: skip
+    ways = [(f"from {peer} to {name}", here), (f"from {name} to {peer}", there or ConntrackReport())]
+    if lost := [way for way, report in ways if not report.hears]:
+        text = f"conntrackd's messages {' and '.join(lost)} do not arrive: {_BREAK}"
+        return Showing("conntrack_sync", "warning", text, remedy if there else f"{remedy} Does it run on {peer}?")
+    if there and (blocked := [f"on the {kind} link {way}" for way, report in ways for kind in report.blocked]):
+        text = f"conntrackd is blocked {' and '.join(blocked)}: guests' connections depend on the other link."
+        return Showing("conntrack_link", "warning", text, remedy)
+    return None
+
+
+class ConntrackMonitor:
+    """Raises the same alarm on both gateways, whichever of them misses the messages.
+
+    :param shown: returns what a participant showed last.
+    """
+
+    def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
+        self._cluster, self._exchange, self._shown = cluster, exchange, shown
+        self._there = ConntrackReport()
+        self._told_at = self._refused_at = float("-inf")
+        self._suspected: dict[str, Showing] = {}
+        self._showing: dict[str, Showing] = {}
+        exchange.handle("conntrack_report", self._on_report)
+
+    def periodic_jobs(self) -> Periodic:
+        """Return period (s) and work of each job, by name."""
+        return {"services: conntrackd": (LOOK_EVERY_S, self.look)} if self._cluster.config.conntrack else {}
+
+    def look(self) -> str:
+        """Bring the alarms up to date."""
+        found, now = self._fault(), boot_time_s()
+        brought_up_to_date(self._suspected, [found] if found else [], now)
+        lasting = [found] if found and now - self._suspected[found.key].since >= ALARM_AFTER_S else []
+        for one in brought_up_to_date(self._showing, lasting, now):
+            self._cluster.store.record(f"alarm_{one.key}", one.severity, one.text)
+        return found.text if found else "nothing is missed"
+
+    def alarms(self) -> list[dict[str, Any]]:
+        """Return the alarms, as the verb ``status`` shows them."""
+        now = boot_time_s()
+        return [one.as_dict(now) for one in list(self._showing.values())]
+
+    def _fault(self) -> Showing | None:
+        here = self._report()
+        if not here.runs or here == self._there == ConntrackReport():  # one that does not run has an alarm of its own
+            return None
+        peer = self._cluster.hot.snapshot()["peer"]
+        if peer is None or not self._living_links():  # so has a gateway that is away
+            return None
+        return fault(self._cluster.config.node_name, here, peer["name"], self._ask(here))
+
+    def _report(self) -> ConntrackReport:
+        shown = self._shown("conntrack")
+        if shown.get("state") != "running":
+            return ConntrackReport(runs=False)
+        links = self._living_links() if shown["silent"] else {}
+        return ConntrackReport(
+            True, shown["hears"], tuple(kind for kind, port in links.items() if port in shown["silent"])
+        )
+
+    def _living_links(self) -> dict[str, str]:
+        """Return the port of each link that brings heartbeats."""
+        paths = self._cluster.hot.snapshot()["paths"]
+        return {path["kind"]: path["port"] for path in paths if path["kind"] in CABLES and path["state"] == "up"}
+
+    def _ask(self, here: ConntrackReport) -> ConntrackReport | None:
+        if boot_time_s() - self._refused_at > REFUSED_S:
+            try:
+                self._take(self._exchange.ask("conntrack_report", timeout_s=2.0, **asdict(here)))
+            except ClusterError as error:
+                if isinstance(error, RequestRefused):
+                    self._refused_at = boot_time_s()
+        return self._there if boot_time_s() - self._told_at < BELIEVED_S else None
+
+    def _on_report(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        self._take(arguments)
+        return asdict(self._report())
+
+    def _take(self, told: dict[str, Any]) -> None:
+        self._there, self._told_at = ConntrackReport.parsed(told), boot_time_s()

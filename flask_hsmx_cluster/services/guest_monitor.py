@@ -1,0 +1,165 @@
+"""What follows from the guest checks: alarms, and a fail-over where the other gateway may do better.
+
+A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only after
+the active gateway has asked the passive one what it knows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from ..agent.cluster import Cluster
+from ..decision.model import Cause, CauseKind
+from ..errors import ClusterError
+from ..heartbeat.status import Showing
+from ..linux.clock import boot_time_s
+from ..peer.rpc import PeerRPC
+from .config import GuestCheck
+from .participant_config import checks_that_move, stated_by
+
+#: Findings are judged this often while something fails, and while all is well, s.
+LOOK_EVERY_S, IDLE_EVERY_S = 1.0, 5.0
+#: The passive gateway is asked this often while all is well, s; else at each look.
+ASK_EVERY_S = 10.0
+ASK_TIMEOUT_S = 2.0
+#: A finding takes this long from one gateway's probe to the other one's judgement, s.
+LAG_S = 3.0
+#: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
+FORGIVEN_AFTER_S = 600.0
+
+#: By the name of a check what a gateway has found.
+Rows = Mapping[str, Mapping[str, Any]]
+
+_LOOK_AT = {
+    "portal": "Check the portal's web server, and the firewall.",
+    "dhcp": "Check the DHCP server, whether its pool is used up, and the firewall.",
+    "dns": "Check the DNS server, its upstream servers, and the firewall.",
+    "uplink": "Check the WAN connection, the default route, forwarding and NAT.",
+}
+
+
+def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
+    """Return what guests do not get from the active gateway, whichever gateway has found it."""
+    return {name: row["served"] for rows in (theirs, mine) for name, row in rows.items()
+            if name in mine and row["served"]["state"] == "bad"}  # fmt: skip
+
+
+def why_stay(check: GuestCheck, found: Rows, theirs: Rows) -> str:
+    """Return why a fail-over would not mend a fault; empty if it may.
+
+    :param found: all :func:`faults`.
+    """
+    there = theirs.get(check.name)
+    if not check.moves_role:
+        return "this check only raises an alarm"
+    if there is None:
+        return "the other gateway is not ready, or does not have this check"
+    if check.runs_on == "both" and there["standby"]["state"] != "good":
+        return "the other gateway does not pass this check either"
+    if check.runs_on == "active" and found[check.name]["upstream"]:
+        return "the cause lies upstream of both gateways"
+    if there["failed"]:
+        return "the other gateway failed this check too when it was active. Fail over by hand once that is repaired"
+    for name, row in theirs.items():
+        if name not in found and row["standby"]["state"] == "bad":
+            return f"the other gateway fails the check {name}"
+        if name not in found and row["failed"]:
+            return f"the other gateway failed the check {name} when it was active"
+    return ""
+
+
+class GuestMonitor:
+    """Judges on the active gateway, and answers on the passive one.
+
+    :param shown: returns this gateway's findings.
+    """
+
+    def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
+        self._cluster, self._exchange, self._shown = cluster, exchange, shown
+        self._checks = {one.name: one for one in stated_by(cluster).guest_checks}
+        self._numbers = checks_that_move(cluster)
+        self._theirs: Rows = {}
+        self._ask_at = boot_time_s() + ASK_EVERY_S  # it has missed the services while this agent restarted
+        self._worth_since: dict[str, float] = {}  #: since when a fail-over promises to mend a check
+        self._moving: set[str] = set()
+        self._reported: set[str] = set()  #: what the decision core has ever been told of
+        self._failed: dict[str, float] = {}  #: what failed here in the active role, and when guests last suffered
+        self._standby_bad: set[str] = set()
+        exchange.handle("guest_checks", lambda _sender, told: self._answer(told.get("failing") is True))
+
+    def every_s(self) -> float:
+        """Return the time until the next look."""
+        troubled = self._failed or any(row["served"]["problem"] for row in self._shown())
+        return LOOK_EVERY_S if troubled else IDLE_EVERY_S
+
+    def look(self) -> str:
+        """Compare both gateways' findings, and tell the decision core what is worth a fail-over."""
+        now, mine = boot_time_s(), self._rows(active=True)
+        if not mine:
+            self._theirs, self._ask_at = {}, now + ASK_EVERY_S
+        elif (failing := bool(faults(mine, self._theirs))) or now >= self._ask_at:
+            self._theirs, self._ask_at = self._ask(failing), now + ASK_EVERY_S
+        found = faults(mine, self._theirs)
+        self._remember(mine, found, now)
+        self._worth_since = {name: self._worth_since.get(name, now) for name in found
+                             if not why_stay(self._checks[name], found, self._theirs)}  # fmt: skip
+        self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
+        self._reported |= self._moving
+        for name in self._reported:
+            self._cluster.hot.report_health(Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving)
+        return f"{len(found)} of {len(self._checks)} fail"
+
+    def status(self) -> list[dict[str, Any]]:
+        """Return this gateway's findings, and on the active one the faults that only the passive one sees."""
+        found = faults(self._rows(active=True), self._theirs)
+        return [{**row, "served": found.get(row["name"], row["served"])} for row in self._shown()]
+
+    def health(self) -> list[dict[str, Any]]:
+        """Return the faults that the decision core is not told of: the gateway is not healthy, though nothing moves."""
+        return [{"key": f"guests_{name}", "text": f"the check {name} fails", "moves": False}
+                for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
+
+    def alarms(self) -> Iterator[Showing]:
+        theirs = self._theirs
+        found = faults(self._rows(active=True), theirs)
+        for name, fault in found.items():
+            check = self._checks[name]
+            why = why_stay(check, found, theirs)
+            then = f"There is no fail-over: {why}." if why else "A fail-over is tried if this lasts."
+            yield Showing(f"guests_{name}", "critical", f"Guests are not served ({name}): {fault['problem']}",
+                          f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
+        for name, row in self._rows(active=False).items():
+            if row["standby"]["state"] == "bad":
+                text = f"This gateway could not serve guests after a fail-over ({name}): {row['standby']['problem']}"
+                yield Showing(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
+
+    def _round_s(self, name: str) -> float:
+        """Return the time in which both gateways have asked anew: one meets a common fault, or its end, first."""
+        return self._checks[name].every_s + 2 * self._checks[name].limit_s + LAG_S
+
+    def _rows(self, active: bool) -> Rows:
+        return {row["name"]: row for row in self._shown() if row["active"] is active}
+
+    def _remember(self, mine: Rows, found: Rows, now: float) -> None:
+        """Keep what failed here, so that the role does not come back for the same fault."""
+        standby = {name: row["standby"] for name, row in self._rows(active=False).items()}
+        repaired = {name for name in self._standby_bad if name in standby and standby[name]["state"] == "good"}
+        self._standby_bad = {name for name, finding in standby.items() if finding["problem"]}
+        if self._theirs:  # else nobody looks from the guests' side, as in the midst of a hand-over
+            repaired |= {name for name, row in mine.items() if row["served"]["state"] == "good"}
+        kept = {name: at for name, at in self._failed.items() if name not in repaired and now - at < FORGIVEN_AFTER_S}
+        self._failed = kept | {name: now for name, fault in found.items() if not fault["upstream"]}
+
+    def _ask(self, failing: bool) -> Rows:
+        peer = self._cluster.hot.snapshot()["peer"]
+        if not peer or peer["role"] != "passive":
+            return {}
+        try:
+            return dict(self._exchange.ask("guest_checks", timeout_s=ASK_TIMEOUT_S, failing=failing)["checks"])
+        except ClusterError:  # an older version does not know the question
+            return {}
+
+    def _answer(self, failing: bool) -> dict[str, Any]:
+        self._failed = failed = {name: boot_time_s() if failing else at for name, at in self._failed.items()}
+        return {"checks": {name: {**row, "failed": name in failed} for name, row in self._rows(active=False).items()}}

@@ -1,0 +1,207 @@
+"""Turns typed fields and options into settings, for the pages and the command line.
+
+``spelling`` reads the text, ``rules`` decides what an address may be. Every :class:`ValueError` says in words what is
+wrong.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ..errors import ChecksFailed, Finding, RequestRefused
+from ..networks.config import AnyNetwork
+from ..translate import gettext as _
+from . import parsing
+from .addressing import address_fault
+from .model import MAX_REFERENCES, Address, Interface
+
+#: Longest text that says where the other gateway is, characters.
+ADDRESS_MAX = 64
+Json = dict[str, Any]
+
+
+def hosts(written: parsing.ParsedAddress) -> list[Interface]:
+    """Return the addresses that were written, if a gateway can have each."""
+    found = written.each()
+    for one in found:
+        if fault := address_fault(one):
+            raise ValueError(f"{one.ip} {fault}.")
+    return found
+
+
+def with_prefix(written: parsing.ParsedAddress) -> Interface:
+    """Return one address, whose prefix length must have been written."""
+    if written.prefix is None:
+        raise ValueError(_("Add the prefix length, for example %(example)s.",
+                           example=f"{written.first}/{24 if written.first.version == 4 else 64}"))
+    return hosts(written)[0]
+
+
+def interface(text: str, port: str = "") -> Interface:
+    """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
+
+    :param port: the one chosen beside it, which the text may repeat.
+    """
+    return with_prefix(_on(port, text))
+
+
+def reference(text: str) -> Address:
+    """Read an address without prefix length."""
+    written = _on("", text)
+    if written.prefix is not None:
+        raise ValueError(_("Write the address alone here: %(address)s.", address=written.first))
+    return hosts(written)[0].ip
+
+
+def network(text: str) -> AnyNetwork:
+    """Read a network, such as ``10.77.0.0/16``."""
+    why, example = "", "10.77.0.0/16"
+    try:
+        written = _on("", text)
+    except ValueError as error:
+        why = f"{error} "
+    else:
+        if written.prefix is not None:
+            found = written.each()[0].network
+            if found.network_address == written.first:
+                return found
+            example = str(found)
+    raise ValueError(why + _("Write the network with its prefix length, for example %(example)s.", example=example))
+
+
+def several(text: str, read: Callable[[str], object], most: int) -> list[str]:
+    """Read a few addresses that commas, semicolons, blanks or line ends separate."""
+    too_many = ValueError(_("At most %(n)s addresses.", n=most))
+    if len(text.strip()) > most * parsing.MAX_ADDRESS_LENGTH:
+        raise too_many
+    rest = parsing.tidy(text).lstrip(" ,;")
+    found: list[str] = []
+    while rest:
+        if len(found) == most:
+            raise too_many
+        try:
+            _written, after = parsing.take(rest)
+            found.append(str(read(rest.removesuffix(after))))
+        except ValueError as error:
+            raise ValueError(f"{rest.replace(',', ' ').split()[0][:40]}: {error}") from None
+        rest = after
+    return found
+
+
+def references(text: str) -> list[str]:
+    """Read the addresses that a healthy gateway can reach."""
+    return several(text, reference, MAX_REFERENCES)
+
+
+def end(text: str) -> dict[str, Any]:
+    """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end."""
+    if not text.partition("@")[2].strip():
+        raise ValueError(_("Write ADDRESS/PREFIX@PORT, for example 192.168.254.1/30@sync0."))
+    written = parsing.single(text)
+    return {"port": written.port, "address": str(with_prefix(written))}
+
+
+def virtual_ip(text: str) -> dict[str, Any]:
+    """Read a virtual IP, such as ``10.0.0.100/24@lan0``, with ``,off-subnet`` and ``,virtual-mac`` if wanted."""
+    where, *options = text.split(",")
+    ticks = {parsing.tidy(option).lower() for option in options}
+    if unknown := ticks - {"off-subnet", "virtual-mac"}:
+        raise ValueError(_("There is no option %(name)s; there are off-subnet and virtual-mac.", name=min(unknown)))
+    return {**end(where), "off_subnet": "off-subnet" in ticks, "virtual_mac": "virtual-mac" in ticks}
+
+
+def peer(text: str) -> str:
+    """Read where the other gateway's pages are: an address, with a TCP port if it is not the usual one."""
+    text = parsing.tidy(text)
+    if len(text) > ADDRESS_MAX:
+        raise ValueError(_("This is not an IP address."))
+    if text.startswith("["):
+        host, bracket, port = text[1:].partition("]")
+        port = port.removeprefix(":") if bracket else "?"
+    elif text.count(":") == 1:
+        host, _colon, port = text.partition(":")
+    else:
+        host, port = text, ""
+    address = reference(host)
+    if not port and not text.endswith(":"):
+        return f"[{address}]" if address.version == 6 else str(address)
+    if not (port.isascii() and port.isdigit() and 1 <= int(port[:6]) <= 65535):
+        raise ValueError(_("The port after the colon is a number from 1 to 65535."))
+    return f"[{address}]:{int(port)}" if address.version == 6 else f"{address}:{int(port)}"
+
+
+def _on(port: str, text: str) -> parsing.ParsedAddress:
+    """Read one address where its ``@port`` would be lost unless it is this one."""
+    written = parsing.single(text)
+    if parsing.port_of(written, port) and not port:
+        raise ValueError(_("No port is written here. Leave out @%(port)s.", port=written.port))
+    return written
+
+
+# A list of the settings whose entries have names of their own: add one, change one in its place, remove one.
+
+
+@dataclass(frozen=True)
+class NamedRows:
+    """Pure: settings in their dict form, without passwords, go in, changed ones come out.
+
+    :param key: of the list in the settings.
+    :param most: entries that there can be.
+    :param missing: says that there is none of a name; ``taken``: that there is one already.
+    """
+
+    key: str
+    most: int
+    missing: Callable[[str], str]
+    taken: Callable[[str], str]
+
+    def rows(self, settings: Mapping[str, Any]) -> list[Json]:
+        """Return the entries of settings."""
+        found: list[Json] = settings.get(self.key, [])
+        return found
+
+    def named(self, settings: Mapping[str, Any], name: str) -> Json:
+        """Return an entry.
+
+        :raises RequestRefused: there is none of that name.
+        """
+        for row in self.rows(settings):
+            if row["name"] == name:
+                return row
+        raise RequestRefused(self.missing(name[:40]), _("Look at the list again."))
+
+    def position(self, settings: Mapping[str, Any], name: str) -> int:
+        """Return where an entry stands in the settings, or would if it were added."""
+        names = [row["name"] for row in self.rows(settings)]
+        return names.index(name) if name in names else len(names)
+
+    def saved(self, settings: Json, row: Json, *, new: bool) -> Json:
+        """Return settings with an entry added, or changed in its place.
+
+        :param row: all of it; an empty password leaves the stored one.
+        :raises ChecksFailed: a new one has the name of another, or there would be too many.
+        :raises RequestRefused: the one to change is not there.
+        """
+        rows = list(self.rows(settings))
+        if not new:
+            self.named(settings, row["name"])
+            rows[self.position(settings, row["name"])] = row
+        elif any(one["name"] == row["name"] for one in rows):
+            raise ChecksFailed([Finding(
+                "duplicate", self.taken(row["name"]), _("Choose another name."), f"{self.key}.{len(rows)}.name")])
+        elif len(rows) >= self.most:
+            raise ChecksFailed([Finding(
+                "count", _("There can be %(n)s at most.", n=self.most), _("Remove one first."))])
+        else:
+            rows.append(row)
+        return {**settings, self.key: rows}
+
+    def removed(self, settings: Json, name: str) -> Json:
+        """Return settings without an entry.
+
+        :raises RequestRefused: there is none of that name.
+        """
+        self.named(settings, name)
+        return {**settings, self.key: [row for row in self.rows(settings) if row["name"] != name]}

@@ -1,0 +1,250 @@
+"""Parses addresses and times as people write them, for pages, command line and REST.
+
+    ADDRESS [PREFIX] [- LAST [PREFIX]] [@PORT [PREFIX]]
+
+Whether a gateway may have the address is not decided here. Every :class:`ValueError` says in words what is wrong.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from fractions import Fraction
+from ipaddress import IPv4Address, ip_address, ip_interface
+
+from ..networks.config import MAX_ALIASES
+from ..translate import gettext as _
+from .model import Address, Interface
+
+#: Longest text that is an address or a range with all that belongs to it, characters.
+MAX_ADDRESS_LENGTH = 120
+#: Editors and web pages leave these unseen: byte order mark, soft hyphen, blanks without width, marks of direction.
+_UNSEEN = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
+_DASH = "\\-\u2010-\u2015\u2212~"
+_ENDS = rf"(?=$|[ ,;/@#{_DASH}]|\.\.)"
+_ADDRESS = r"\[?((?:[0-9a-f]*:){2,8}(?:[0-9a-f]+(?:\.[0-9]+)*)?|[0-9]+(?:\.[0-9]+)+)\]?"
+_FIRST = re.compile(_ADDRESS + _ENDS, re.I)
+_LAST = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.\.?) ?| to ){_ADDRESS}{_ENDS}", re.I)
+_LAST_NUMBER = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.) ?| to )\.?([0-9]{{1,3}}){_ENDS}")
+_PORT = re.compile(r" ?@ ?([^ ,;/]*)")
+#: No host's address begins like this, so it needs no slash to be known as a netmask, right or wrong.
+NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
+_PREFIX = re.compile(
+    rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
+    r"| (?:(?:subnet[ -]?|net)?mask|prefix(?:[ -]?len(?:gth)?)?|cidr)[ :=]*([0-9][0-9a-fx.]*)"
+    rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)", re.I)
+#: Longest text that is a time, characters.
+MAX_TIME_LENGTH = 32
+#: The numbers of the advanced settings, each with its unit; a count has none.
+UNITS = {
+    "heartbeat_ms": "ms", "ping_pongs": "", "lease_s": "s", "boot_hold_s": "s", "announce_refresh_s": "s",
+    "preferred_delay_min": "min",
+}
+_MS = {name: ms for ms, names in (
+    (1, "ms msec millisecond milliseconds"), (1000, "s sec secs second seconds"),
+    (60_000, "m min mins minute minutes"), (3_600_000, "h hr hrs hour hours"), (86_400_000, "d day days"),
+) for name in names.split()}
+_NUMBER = r"[0-9]+(?:[.,][0-9]+)?|\.[0-9]+"
+_PART = rf"({_NUMBER}) ?([a-z]+) ?"
+
+
+@dataclass(frozen=True)
+class ParsedAddress:
+    """An address, or a range from ``first`` to ``last``, with prefix length and port if they were written."""
+
+    first: Address
+    last: Address
+    prefix: int | None
+    port: str
+
+    def each(self) -> list[Interface]:
+        """Return every address of it; without a prefix length each is a network of its own."""
+        prefix = self.first.max_prefixlen if self.prefix is None else self.prefix
+        return [ip_interface(f"{self.first + at}/{prefix}") for at in range(int(self.last) - int(self.first) + 1)]
+
+
+def seen(text: str) -> str:
+    """Return a text without the characters that nobody sees."""
+    return _UNSEEN.sub("", text)
+
+
+def tidy(text: str) -> str:
+    """Return a text as it looks: on one line, with single plain blanks, accents joined to their letters."""
+    return " ".join(unicodedata.normalize("NFC", seen(text)).split())
+
+
+def take(text: str) -> tuple[ParsedAddress, str]:
+    """Read the address with which a tidy text begins; return it, and the rest."""
+    found = _FIRST.match(text)
+    if found is None:
+        raise _no_address(text.partition(" ")[0])
+    first = last = _address(found[1])
+    prefix, at = _prefix(text, found.end(), first, None)
+    if found := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
+        last = _last(first, found)
+        prefix, at = _prefix(text, found.end(), first, prefix)
+    name = ""
+    if found := _PORT.match(text, at):
+        if not (name := found[1]):
+            raise ValueError(_("Write the port's name after the @."))
+        prefix, at = _prefix(text, found.end(), first, prefix)
+    if text[at : at + 1] not in " ,;#":
+        raise ValueError(_("“%(what)s” after the address is not understood. A range is written 10.0.0.7-10.0.0.9.",
+                           what=text[at : at + 40]))
+    return ParsedAddress(first, last, prefix, name), text[at:].lstrip(" ,;")
+
+
+def parse_address(text: str) -> ParsedAddress:
+    """Read a text that is an address or a range, and nothing else."""
+    if len(text.strip()) > MAX_ADDRESS_LENGTH:
+        raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
+    written, rest = take(tidy(text))
+    if rest:
+        raise ValueError(_("“%(what)s” after the address is not understood. Write one address, and a prefix length "
+                           "after a slash.", what=rest[:40]))
+    return written
+
+
+def single(text: str) -> ParsedAddress:
+    """Read a text that is one address."""
+    written = parse_address(text)
+    if written.first != written.last:
+        raise ValueError(_("This is a range. Write one address here."))
+    return written
+
+
+def address_in(text: str) -> str:
+    """Return the first thing anywhere in a text that looks like an address or a netmask; '' if there is none."""
+    if found := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
+        return found[0]
+    for found in re.finditer(r"[\w:]{4,}", text):
+        if found[0].count(":") > 1:
+            try:
+                return str(ip_address(found[0]))
+            except ValueError:  # a MAC address, or the time of day
+                continue
+    return ""
+
+
+def port(text: str, known: Collection[str] = ()) -> str:
+    """Return a port's name as the gateway spells it. Linux tells ``LAN0`` from ``lan0``, so an exact match wins."""
+    name = tidy(text).lstrip("@ ")
+    if name in known:
+        return name
+    alike = [one for one in known if one.lower() == name.lower()]
+    return alike[0] if len(alike) == 1 else name
+
+
+def port_of(written: ParsedAddress, beside: str, known: Collection[str] = ()) -> str:
+    """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
+    own, other = port(written.port, known), port(beside, known)
+    if own and other and own.lower() != other.lower():
+        raise ValueError(_("Two ports are named, %(one)s and %(other)s. Leave one out.", one=own, other=other[:40]))
+    return other or own
+
+
+def _address(text: str) -> Address:
+    try:
+        return ip_address(text)
+    except ValueError:
+        raise _no_address(text) from None
+
+
+def _no_address(text: str) -> ValueError:
+    why = ""
+    if re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,4})+", text):
+        why = _("An IPv4 address is four numbers from 0 to 255.")
+        if re.search(r"\b0[0-9]", text):
+            why = _("Leave out the zeros in front: some programs read 010 as 8, others as 10.")
+    elif text[:1].isdigit() and not text.isascii():
+        odd = next(sign for sign in text if not sign.isascii())
+        why = _("Type it again without the character U+%(code)04X.", code=ord(odd))
+    return ValueError(f"{_('This is not an IP address.')} {why}".strip())
+
+
+def _last(first: Address, found: re.Match[str]) -> Address:
+    if found.re is _LAST:
+        last = _address(found[1])
+    elif first.version == 6 or (" " in found[0] and re.match(r" [^\W\d]", found.string[found.end():])):
+        # "::9-12" may count in tens or in sixteens, and "10.0.0.7 - 12 printers" may be a note.
+        raise ValueError(_("If this is a range, write its last address in full."))
+    else:
+        last = _address(f"{str(first).rpartition('.')[0]}.{found[1]}")
+    if last.version != first.version or int(last) < int(first):
+        raise ValueError(_("Write a range from its lowest address to its highest, both IPv4 or both IPv6."))
+    if int(last) - int(first) >= MAX_ALIASES:
+        raise ValueError(_("The range has more than %(n)s addresses. Check its last one.", n=MAX_ALIASES))
+    return last
+
+
+def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
+    """Return the prefix length written at a place, or else the one before, and where the text goes on."""
+    while found := _PREFIX.match(text, at):
+        length = _length("".join(found.groups("")), address)
+        if before not in (None, length):
+            raise ValueError(_("Two prefix lengths are named, /%(one)s and /%(other)s. Leave one out.",
+                               one=before, other=length))
+        before, at = length, found.end()
+    return before, at
+
+
+def _length(text: str, address: Address) -> int:
+    number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets make 24.0 of 24
+    if number and int(number[1]) <= address.max_prefixlen:
+        return int(number[1])
+    hexadecimal = text.lower().startswith("0x")
+    if address.version == 6 or not (hexadecimal or text.count(".") > 1):
+        raise ValueError(_("The prefix length after the slash is a number from 1 to %(most)s.",
+                           most=address.max_prefixlen))
+    try:
+        bits = f"{int(IPv4Address(int(text, 16) if hexadecimal else text)):032b}"
+    except ValueError:
+        bits = ""
+    if not bits or "01" in bits:
+        raise ValueError(_("%(mask)s is no netmask. Write one like 255.255.255.0, or a prefix length like /24.",
+                           mask=text[:40]))
+    return bits.count("1")
+
+
+# Times as people write them: ``200ms``, ``0.2 s``, ``1h 30min``, or a bare number in the setting's own unit.
+
+
+def parse_time(text: str, unit: str) -> int:
+    """Return a time in a unit, or without a unit a count. Nothing is rounded.
+
+    :raises ValueError: says in words what is wrong.
+    """
+    if len(text.strip()) > MAX_TIME_LENGTH:
+        raise ValueError(_("At most %(n)s characters.", n=MAX_TIME_LENGTH))
+    text = tidy(text).lower()
+    with suppress(ValueError):
+        return int(text)
+    if not unit:
+        raise ValueError(_("Enter a whole number."))
+    if re.fullmatch(_NUMBER, text):
+        text += unit
+    parts = re.findall(_PART, text)
+    if not re.fullmatch(f"(?:{_PART})+", text) or any(name not in _MS for _number, name in parts):
+        raise ValueError(_("Enter a whole number of %(unit)s, or a time such as 200ms, 3s, 5min or 1h.", unit=unit))
+    if any(re.fullmatch(r"[1-9][0-9]{0,2}[.,][0-9]{3}", number) for number, _name in parts):
+        raise ValueError(_("This may be thousands or a fraction. Write it without point or comma."))
+    value = sum(Fraction(number.replace(",", ".")) * _MS[name] for number, name in parts) / Fraction(_MS[unit])
+    if value.denominator != 1:
+        raise ValueError(_("This is set in whole %(unit)s: take %(low)s or %(high)s.",
+                           unit=unit, low=int(value), high=int(value) + 1))
+    return int(value)
+
+
+def stale_wait(text: str) -> int | None:
+    """Read how long a gateway with older data waits, s, or ``never`` if it is not to serve by itself at all.
+
+    :raises ValueError: says in words what is wrong.
+    """
+    if tidy(text).lower() == "never":
+        return None
+    if not tidy(text)[:1].isdigit():
+        raise ValueError(_("Enter a number of seconds, or never."))
+    return parse_time(text, "s")

@@ -1,0 +1,128 @@
+"""Settings that a person wrote as JSON: normalises addresses and times, and refuses misspelt keys.
+
+:func:`.model.from_dict` stays strict, because it also reads what is signed and what the other gateway sends.
+What it takes anyway is not touched here, and what has the wrong shape is left for it to refuse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import is_dataclass
+from difflib import get_close_matches
+from functools import cache
+from ipaddress import ip_address, ip_interface, ip_network
+from itertools import islice
+from typing import Any, get_args, get_origin, get_type_hints
+
+from ..errors import ChecksFailed, Finding
+from ..networks.config import MAX_ALIASES
+from ..translate import gettext as _
+from . import fields, parsing
+
+#: Where addresses stand (``*``: each entry), with the settings' own reader and the one for people.
+_ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
+    "settings.interfaces.*.addresses.*.*": (ip_interface, fields.interface),
+    "settings.routes.*.destination": (ip_network, fields.network),
+    "settings.routes.*.via": (ip_address, fields.reference),
+    "settings.networks.*.dns": (ip_address, fields.reference),
+    "settings.advanced.references.*": (ip_address, fields.reference),
+}
+#: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
+_SHARED = ("settings.virtual_ips.*", "settings.networks.*", "settings.aliases.*", "settings.routes.*")
+#: So many are named at once: the same mistake may be in each row of a long list.
+MOST_NAMED = 10
+_fields = cache(get_type_hints)
+
+
+def respell(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
+    """Rewrite ``settings`` and ``ends`` of a request in place.
+
+    :param ports: returns the names of this gateway's ports; it is asked only about a name with capitals.
+    :raises ChecksFailed: names the field that is not understood.
+    """
+    known, where = cache(ports), ""
+    try:
+        for path in (*_SHARED, "settings.links.*.ends.*", "ends.*"):
+            for holder, key, place in _texts(body, f"{path}.address"):
+                where = place
+                if not _takes(ip_interface, holder[key]):
+                    _place(holder, needs_prefix="aliases" not in path)
+            for holder, key, _where in _texts(body, f"{path}.port"):
+                name = holder[key]
+                holder[key] = parsing.port(name, known() if path in _SHARED and name != name.lower() else ())
+        for path, (strict, lenient) in _ADDRESSES.items():
+            for holder, key, place in _texts(body, path):
+                where = place
+                if not _takes(strict, holder[key]):
+                    holder[key] = str(lenient(holder[key]))
+        for holder, key, place in _texts(body, "settings.advanced.*"):
+            where = place
+            if key == "stale_wait_s":
+                holder[key] = parsing.stale_wait(holder[key])
+            elif key in parsing.UNITS:
+                holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
+    except ValueError as error:
+        where = where.removeprefix("settings.")[:120]
+        raise ChecksFailed([Finding(
+            "malformed", f"{where}: {error}", _("Correct it, and try again."), where)]) from None
+
+
+def _place(entry: dict[str, Any], *, needs_prefix: bool) -> None:
+    written, beside = parsing.single(entry["address"]), entry.get("port", "")
+    entry["address"] = str(fields.with_prefix(written) if needs_prefix else fields.hosts(written)[0])
+    if written.port and isinstance(beside, str):
+        entry["port"] = parsing.port_of(written, beside)
+
+
+def _takes(read: Callable[[str], object], text: str) -> bool:
+    with suppress(ValueError):
+        read(text)
+        return True
+    return False
+
+
+def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, str]]:
+    """Yield the texts at a path: what holds each, its key there, and its whole path."""
+    if not isinstance(holder, dict | list) or len(holder) > MAX_ALIASES:
+        return
+    step, _dot, below = path.partition(".")
+    for key in list(holder) if isinstance(holder, dict) else range(len(holder)):
+        if step in ("*", key):
+            if below:
+                yield from _texts(holder[key], below, f"{above}{key}.")
+            elif isinstance(holder[key], str):
+                yield holder, key, f"{above}{key}"
+
+
+# Misspelt keys in settings that a person has written: unnoticed, ``alias`` for ``aliases`` would delete them all.
+# This is not part of reading settings, which also come from the store and from the other gateway.
+
+
+def demand_known(data: object, kind: Any, name: str) -> None:
+    """Hold the keys of a dict form, at any depth, against the fields of its dataclasses. Values are not looked at.
+
+    :param kind: the type that it stands for, such as ``Settings``.
+    :param name: what its writer calls it.
+    :raises ChecksFailed: names the keys that do not exist.
+    """
+    if findings := list(islice(_unknown(data, kind, name), MOST_NAMED)):
+        raise ChecksFailed(findings)
+
+
+def _unknown(data: object, kind: Any, path: str) -> Iterator[Finding]:
+    if isinstance(data, list) and get_origin(kind) is tuple:
+        for number, row in enumerate(data):
+            yield from _unknown(row, get_args(kind)[0], f"{path}.{number}")
+    elif isinstance(data, dict) and get_origin(kind) is Mapping:
+        for key, value in data.items():
+            yield from _unknown(value, get_args(kind)[1], f"{path}.{key:.60}")
+    elif isinstance(data, dict) and isinstance(kind, type) and is_dataclass(kind):
+        known = _fields(kind)
+        for key, value in data.items():
+            if key in known:
+                yield from _unknown(value, known[key], f"{path}.{key}")
+            else:
+                near = get_close_matches(key[:60].lower(), known, n=1)
+                remedy = f"Did you mean {near[0]!r}?" if near else f"Known: {', '.join(known)}."
+                yield Finding("malformed", f"There is no key {key!r:.60} in {path}.", remedy)

@@ -1,0 +1,471 @@
+"""Synchronises settings between the agents: a two-phase commit, or a later delivery if the peer is away."""
+
+from __future__ import annotations
+
+import copy
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+from uuid import uuid4
+
+from ..agent.cluster import Cluster
+from ..agent.store.store import PeerFacts, wall_time
+from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
+from ..heartbeat import topology
+from ..interfaces import manager as interfaces_manager
+from ..linux.clock import boot_time_s
+from ..networks.config import Alias, Network
+from ..networks.rules import entries
+from ..peer.http_client import PeerRoute
+from ..peer.rpc import PeerRPC
+from ..preflight import address_conflicts, checks
+from . import revisions, rules
+from .addressing import own_addresses
+from .model import Settings
+from .revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
+
+log = logging.getLogger(__name__)
+#: A change waits for the other gateway at most this long, s; building frames there takes most of it.
+CHANGE_TIMEOUT_S = 12.0
+#: What the other gateway prepared and never applied may be overridden after this time, s.
+PREPARED_LIFETIME_S = 30.0
+#: The two talk to each other at least this often, s, also if there is nothing to deliver.
+SYNC_EVERY_S = 30.0
+#: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
+UNDELIVERED_S = 15.0
+
+
+class SettingsSync:
+    """Changes settings on both gateways, and brings them together after an absence.
+
+    :param check_data: finds out whether both databases can be reached over links that are to change, by kind of link;
+        it is told the other gateway's name, too.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        exchange: PeerRPC,
+        check_data: Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]] = lambda _routes, _peer: iter(()),
+    ) -> None:
+        self._cluster = cluster
+        self._exchange = exchange
+        self._check_data = check_data
+        self._prepared_at = float("-inf")
+        self._synced_at = float("-inf")
+        self._peer_differs = False
+        self._refused_before = ""
+        #: Why one of the two cannot take over the other one's settings; None as far as is known.
+        self.unfit: ChecksFailed | None = None
+        #: Who lacks the latest settings although both were there, and why; None: nobody, or not for long.
+        self.undelivered: ClusterError | None = None
+        self._failing_since: float | None = None
+        exchange.handle("prepare", self._on_prepare)
+        exchange.handle("apply", self._on_apply)
+        exchange.handle("abort", self._on_abort)
+        exchange.handle("sync", self._on_sync)
+
+    # -- changing ---------------------------------------------------------------------------------------------
+
+    def propose(self, settings: Settings, base_revision: int) -> dict[str, Any]:
+        """Put new settings in force on both gateways, or here alone while the other is absent.
+
+        :param base_revision: number of the revision that they were edited from.
+        """
+        with self._cluster.change():
+            heads = self._cluster.require_heads()
+            present = heads.applied.settings
+            if heads.applied.number != base_revision:
+                raise RequestRefused(
+                    f"The settings were changed meanwhile: revision {heads.applied.number} is in force.",
+                    "Look at them again and repeat the change.",
+                )
+            if heads.conflict is not None:
+                raise RequestRefused(
+                    "Both gateways were edited while they could not reach each other.",
+                    "Choose one of the two first: on the settings page, or with `flask cluster settings --keep mine` "
+                    "(or `theirs`).",
+                )
+            if settings == present:
+                return {"revision": heads.applied.number, "delivered": not self.pending(heads), "unprobed": 0}
+            if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
+                raise ChecksFailed(
+                    [Finding("membership", "Gateways join and leave by pairing, not by editing the settings.",
+                             "Leave both as they are in the settings; join or leave on the page of the cluster.")]
+                )
+            self._check(settings, present)
+            left = address_conflicts.unprobed(_new_entries(settings, present))
+            return {**self._change_to(self._draft(heads, settings)), "unprobed": left}
+
+    def resolve(self, keep: str) -> dict[str, Any]:
+        """End a conflict.
+
+        :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for the other's.
+        """
+        with self._cluster.change():
+            heads = self._cluster.require_heads()
+            settings = revisions.chosen(heads, keep, self._cluster.node_id)
+            self._check(settings, heads.applied.settings)
+            return self._change_to(self._draft(heads, settings, overrules=heads.conflict))
+
+    def pending(self, heads: Heads) -> bool:
+        """Whether the other gateway has yet to take over the settings in force here."""
+        return self._cluster.has_peer(heads) and heads.pending
+
+    def _draft(self, heads: Heads, settings: Settings, overrules: Revision | None = None) -> Revision:
+        cluster = self._cluster
+        name = cluster.config.node_name
+        return revisions.draft(heads, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules)
+
+    def _check(self, settings: Settings, present: Settings) -> None:
+        """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
+        cluster = self._cluster
+        other = cluster.store.peer()
+        if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
+            # It would not take them over: what it does not know it drops, and the signature fits no more.
+            text = f"{other.name} has an older version that does not know all of these settings."
+            raise ChecksFailed([Finding("protocol_incompatible", text, f"Update {other.name} first.")])
+        ports = {cluster.node_id: cluster.hot.ports()}
+        peer = settings.peer_of(cluster.node_id)
+        there = False
+        if peer is not None:
+            self._let_in(_addresses(settings, peer.node_id))
+            try:
+                told = self._exchange.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
+                ports[peer.node_id] = [dict(port) for port in checks.ports_from(told["ports"])]
+                there = True
+            except (PeerUnavailable, ValueError, KeyError):
+                pass  # it checks for itself when the settings reach it
+        findings = rules.check(settings, ports) + rules.missing(settings)
+        if not any(finding.blocking for finding in findings):
+            findings += self._try_out(settings, present, ports, other if there else None)
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
+
+    def _let_in(self, addresses: list[str]) -> None:
+        """Let our own packet rules know of addresses from which the other gateway is about to come."""
+        if self._cluster.table.wanted:
+            self._cluster.table.expect(addresses)
+            self._cluster.keep_table()
+
+    def _try_out(
+        self,
+        settings: Settings,
+        present: Settings,
+        ports: Mapping[str, Sequence[Mapping[str, Any]]],
+        peer: PeerFacts | None,
+    ) -> Iterator[Finding]:
+        """Try what is new on the wire.
+
+        :param ports: the gateways' ports as far as they are known, by node id.
+        :param peer: the other gateway, if it answers now.
+        """
+        own = self._cluster.node_id
+        yield from address_conflicts.check_new_ports(settings, present, ports)
+        if peer is not None:
+            former = checks.routes_between(present, own, peer.node_id)
+            routes = checks.routes_between(settings, own, peer.node_id)
+            there = {str(one.ip) for each in ports.values() for port in each for one in own_addresses(port)}
+            # An own address that these very settings bring is not there yet, and cannot be tried.
+            changed = {kind: route for kind, route in routes.items()
+                       if former.get(kind) != route and {route.local, route.remote} <= there}
+            yield from checks.check_http(changed, peer)
+            yield from self._check_data(changed, peer.name)
+        known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
+        new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
+        macs = {str(port["mac"]) for found in ports.values() for port in found}
+        macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
+
+        def probe(port: str, address: str, timeout_s: float) -> list[str]:
+            """An address that moves from one port to another is answered by the gateway that has it still."""
+            return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac not in macs]
+
+        def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+            found = self._cluster.hot.probe_addresses(wanted)
+            return {place: [mac for mac in answered if mac not in macs] for place, answered in found.items()}
+
+        yield from address_conflicts.check_virtual_ips(new, probe)
+        other = self._cluster.require_heads().there
+        yield from interfaces_manager.check_new(settings, present, other.settings if other else present, ports, probe)
+        yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
+
+    def _change_to(self, revision: Revision) -> dict[str, Any]:
+        cluster, digest = self._cluster, revision.digest
+        with cluster.state_lock:
+            heads = self._without_stale(cluster.require_heads())
+            cluster.store.save_heads(revisions.prepare(heads, revision))
+        try:
+            reached = cluster.has_peer(heads) and self._prepare_there(revision)
+            with cluster.state_lock:
+                cluster.put_in_force(revisions.apply(cluster.require_heads(), digest))
+        except BaseException:
+            self._abort(digest)
+            raise
+        cluster.store.record(
+            "settings", "info", f"Settings revision {revision.number} is in force, entered on {revision.author_name}."
+        )
+        delivered = (reached and self._apply_there(digest)) or not cluster.has_peer(heads)
+        return {"revision": revision.number, "delivered": delivered}
+
+    def _prepare_there(self, revision: Revision) -> bool:
+        """Prepare on the other gateway; False if it is absent."""
+        try:
+            self._exchange.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
+        except PeerUnavailable as error:
+            log.info("The other gateway is absent, it gets the settings later: %s", error.message)
+            return False
+        return True
+
+    def _apply_there(self, digest: str) -> bool:
+        try:
+            self._exchange.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
+        except ClusterError as error:
+            self._cluster.store.record(
+                "settings_pending", "warning", "The other gateway has not taken over the settings yet.", [error.message]
+            )
+            return False
+        with self._cluster.state_lock:
+            heads = self._cluster.require_heads()
+            self._cluster.store.save_heads(revisions.confirmed(heads, digest))
+        return True
+
+    def _abort(self, digest: str) -> None:
+        with self._cluster.state_lock:
+            heads = self._cluster.heads()
+            if heads is None:
+                return
+            self._cluster.store.save_heads(revisions.abort(heads, digest))
+            if not self._cluster.has_peer(heads):
+                return
+        try:
+            self._exchange.ask("abort", timeout_s=2.0, digest=digest)
+        except ClusterError as error:
+            log.info("The other gateway was not told that a change was dropped: %s", error.message)
+
+    def _without_stale(self, heads: Heads) -> Heads:
+        """Drop what the other gateway prepared long ago, or before this agent started."""
+        stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
+        return revisions.drop_prepared(heads) if stale else heads
+
+    # -- answering --------------------------------------------------------------------------------------------
+
+    def _on_prepare(self, sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        cluster = self._cluster
+        revision = Revision.from_dict(arguments.get("revision"))
+        revision.verify(cluster.store.keys())
+        if revision.author != sender:
+            raise RevisionRefused("malformed", "Only its author brings a new settings revision.")
+        with cluster.state_lock:
+            prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
+            self._check_here(revision.settings)
+            cluster.store.save_heads(prepared)
+            self._let_in([])
+            self._prepared_at = boot_time_s()
+        cluster.hot.expect_settings()
+        return {"prepared": True}
+
+    def _on_apply(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        cluster = self._cluster
+        digest = str(arguments.get("digest"))
+        with cluster.state_lock:
+            heads = cluster.require_heads()
+            applied = revisions.confirmed(revisions.apply(heads, digest), digest)
+            if applied.applied is heads.applied:
+                cluster.store.save_heads(applied)
+                return {"applied": True}
+            cluster.put_in_force(applied)
+        self._note_arrival(applied.applied)
+        return {"applied": True}
+
+    def _on_abort(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        with self._cluster.state_lock:
+            heads = self._cluster.require_heads()
+            self._cluster.store.save_heads(revisions.abort(heads, str(arguments.get("digest"))))
+        return {"aborted": True}
+
+    def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        self._merge(arguments.get("offer"), str(arguments.get("role")))
+        return self._offer()
+
+    # -- delivering -------------------------------------------------------------------------------------------
+
+    def on_peer_revision(self, revision: int, digest: str = "") -> None:
+        """Take note of what a heartbeat says about the other gateway's settings.
+
+        :param digest: hex, may be cut short.
+        """
+        heads = self._cluster.heads()
+        if heads is None:
+            return
+        mine = heads.applied
+        self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
+
+    def deliver(self) -> str:
+        """Bring the other gateway's settings and ours together; a periodic job. Returns its result in words."""
+        try:
+            result = self._deliver()
+        except ClusterError as error:
+            self._note_failure(error)
+            outcome = "the other gateway is absent" if isinstance(error, PeerUnavailable) else "refused"
+            return f"{outcome}: {error.message}"
+        self.undelivered = self._failing_since = None
+        return result
+
+    def _note_failure(self, error: ClusterError) -> None:
+        """Tell a gateway that is away, and gets the settings when it is back, from one that they do not reach."""
+        heads, peer, now = self._cluster.heads(), self._cluster.hot.snapshot()["peer"], boot_time_s()
+        lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
+        if lack is None:
+            self.undelivered = self._failing_since = None
+            return
+        text, patience_s = lack
+        if self._failing_since is None:
+            self._failing_since = now
+        lasts = now - self._failing_since >= patience_s
+        self.undelivered = ClusterError(f"{text} {error.message}", error.remedy) if lasts else None
+
+    def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
+        """Return who lacks settings, by the other gateway's last heartbeat, and how long that may last, s."""
+        mine, theirs, heard = heads.applied.number, peer["revision"], peer["role"] != "unknown"
+        if theirs > mine or (heard and theirs < mine):
+            name = self._cluster.config.node_name if theirs > mine else peer["name"]
+            old, new = sorted((mine, theirs))
+            return f"The settings of revision {new} have not reached {name}: it has revision {old}.", UNDELIVERED_S
+        if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
+            return f"{peer['name']} has not confirmed the settings of revision {mine}.", 3 * SYNC_EVERY_S
+        return None
+
+    def _deliver(self) -> str:
+        heads = self._cluster.heads()
+        if heads is None or not self._cluster.has_peer(heads):
+            self.unfit = None
+            return "no other gateway"
+        if self._cluster.replaced:
+            self.unfit = None
+            return "this gateway was replaced"
+        now = boot_time_s()
+        peer = self._cluster.hot.snapshot()["peer"]
+        heard = peer is not None and peer.get("role") != "unknown"
+        if heard and peer.get("revision") not in (None, heads.applied.number):
+            self._peer_differs = True
+        if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_EVERY_S):
+            return "nothing to deliver"
+        try:
+            answer = self._exchange.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
+            verdict = self._merge(answer.get("offer"), str(answer.get("role")))
+        except Replaced:
+            self._cluster.step_aside()
+            return "this gateway was replaced"
+        except ClusterError as error:
+            if not isinstance(error, PeerUnavailable):
+                self.unfit = error if isinstance(error, ChecksFailed) else None
+            raise
+        self._synced_at, self._peer_differs, self.unfit = now, False, None
+        return verdict.value
+
+    def _offer(self) -> dict[str, Any]:
+        return {"offer": revisions.offer(self._cluster.require_heads()).to_dict(), "role": self._cluster.role()}
+
+    def _merge(self, data: Any, peer_role: str) -> OfferVerdict:
+        cluster = self._cluster
+        theirs = Offer.from_dict(data, cluster.store.keys(), known=cluster.require_heads().applied)
+        if cluster.node_id not in _ids(theirs.applied.settings):
+            raise RevisionRefused("malformed", "The other gateway's settings do not know this gateway.")
+        own_role = cluster.role()
+        leading = None
+        if (own_role == "active") != (peer_role == "active"):
+            leading = own_role == "active"
+        with cluster.state_lock:
+            heads = cluster.require_heads()
+            merged, verdict = revisions.merge(heads, theirs, leading)
+            if merged.applied != heads.applied:
+                self._check_here(merged.applied.settings)
+                cluster.put_in_force(merged)
+            elif merged != heads:
+                cluster.store.save_heads(merged)
+        if merged.applied != heads.applied:
+            self._note_arrival(merged.applied)
+        if merged.conflict is not None and heads.conflict is None:
+            self._note_conflict(merged)
+        return verdict
+
+    def _check_here(self, settings: Settings) -> None:
+        """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Noted once for each reason."""
+        cluster = self._cluster
+        findings = [one for one in rules.check(settings, {cluster.node_id: cluster.hot.ports()}) if one.blocking]
+        text = findings[0].text if findings else ""
+        if findings and text != self._refused_before:
+            cluster.store.record(
+                "settings_refused", "warning", "New settings do not fit this gateway.", [one.text for one in findings]
+            )
+        self._refused_before = text
+        if findings:
+            raise ChecksFailed(findings, f"On {cluster.config.node_name}: {text}")
+
+    def _note_arrival(self, revision: Revision) -> None:
+        self._cluster.store.record(
+            "settings", "info", f"Settings revision {revision.number} of {revision.author_name} is in force here too."
+        )
+
+    def _note_conflict(self, heads: Heads) -> None:
+        other = heads.conflict or heads.applied
+        self._cluster.store.record(
+            "settings_conflict",
+            "warning",
+            "Both gateways were edited while they could not reach each other; choose one of the two settings.",
+            [
+                f"in force: revision {heads.applied.number} of {heads.applied.author_name}",
+                f"kept beside it: revision {other.number} of {other.author_name}",
+            ],
+        )
+
+
+def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
+    """Return networks and aliases whose address is not shared yet on their port, each with its place."""
+    known = {(one.address.ip, one.port) for one in topology.shared_of(present)}
+    return [(where, one) for where, one in entries(settings) if (one.address.ip, one.port) not in known]
+
+
+def _addresses(settings: Settings, node_id: str) -> list[str]:
+    """Return a gateway's own addresses on the links."""
+    return [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
+
+
+def _ids(settings: Settings) -> set[str]:
+    return {node.node_id for node in settings.nodes}
+
+
+# Settings as a caller hands them in, with what it left to the agent.
+
+
+def filled(
+    data: dict[str, Any], present: Settings | None, node_id: str, name: str, former_id: str = "self"
+) -> dict[str, Any]:
+    """Return settings in dict form with ids, this gateway's name and stored passwords filled in.
+
+    :param present: those in force.
+    :param node_id: this gateway's id; it is meant by ``self`` and by an empty one.
+    :param former_id: the id that it had when the caller asked for it; it means this gateway, too.
+    :raises ChecksFailed: they are malformed.
+    """
+    own = {"": node_id, "self": node_id, former_id: node_id}
+    found = rules.filled(copy.deepcopy(data), present)
+    try:
+        found["cluster_id"] = found.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
+        for node in found["nodes"]:
+            node["node_id"] = own.get(node["node_id"], node["node_id"])
+            if node["node_id"] == node_id:
+                node["name"] = node.get("name") or name
+        for link in found["links"]:
+            link["ends"] = {own.get(one, one): end for one, end in link["ends"].items()}
+        advanced = found.get("advanced", {})
+        if preferred := advanced.get("preferred"):
+            advanced["preferred"] = own.get(preferred, preferred)
+        for one in found.get("interfaces", []):
+            one["addresses"] = {own.get(node, node): each for node, each in one["addresses"].items()}
+    except (KeyError, TypeError, AttributeError) as error:
+        raise ChecksFailed([Finding(
+            "malformed", f"The settings cannot be read: {error!r:.100}",
+            "Send them in the form in which they are shown.",
+        )]) from None  # fmt: skip
+    return found

@@ -1,0 +1,42 @@
+"""An alarm is as old as its cause, whatever the age of the agent and of its processes."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.agent import api
+from flask_hsmx_cluster.agent.alarms import Ages
+from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
+from tests.unit.gateways import World
+
+
+def test_each_alarm_has_its_own_age_and_begins_anew() -> None:
+    ages = Ages()
+
+    def at(now: float, *keys: str) -> list[float]:
+        return [one["since_s"] for one in ages.shown([(key, "warning", str(now), "") for key in keys], now)]
+
+    assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
+
+
+def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = world.b.service._started_at + 86400
+    monkeypatch.setattr(api, "boot_time_s", lambda: now)
+    world.b.service.step_aside()
+    world.b.service.status()
+    now += 7
+    status = world.b.service.status()
+    assert {one["key"]: one["since_s"] for one in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
+
+
+def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
+    hand = ArbiterClient(None)
+    hand.seen(False, "away")
+    hand.since = -1.0
+    hand.seen(None, "its process is started again")
+    hand.seen(False, "away")
+    assert hand.since == -1.0
+    hand.seen(True, "")
+    assert hand.since > 0

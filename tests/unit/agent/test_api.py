@@ -1,0 +1,503 @@
+"""The verbs of a formed pair: settings in two phases, absence, conflicts, handing over."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.agent.store.sqlite import StoreError
+from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.interfaces import other_managers
+from flask_hsmx_cluster.interfaces.other_managers import OtherManager
+from flask_hsmx_cluster.linux.clock import Moment
+from flask_hsmx_cluster.peer.rpc import SealProblem
+from flask_hsmx_cluster.preflight import runner
+from tests.unit.gateways import FakeHot, Stop, World, deliver, full_disk, hold_s, port, settings_of_one
+
+# -- settings -----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("author", ["A", "B"])
+def test_a_change_is_in_force_on_both(world: World, author: str) -> None:
+    assert world.edited(author, boot_hold_s=7) == {"revision": 3, "delivered": True, "unprobed": 0}
+    assert (hold_s(world.a), hold_s(world.b)) == (7, 7)
+    for gateway in (world.a, world.b):
+        settings = gateway.service.settings()
+        assert (settings["revision"], settings["author"], settings["pending"]) == (3, author, False)
+        assert gateway.store.heads().prepared is None
+
+
+def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It asks for the former addresses still: that these are silent must not look like a death."""
+    there = world.b.hot
+    seen: list[int] = []
+    apply = world.a.hot.apply
+    monkeypatch.setattr(world.a.hot, "apply", lambda membership: (seen.append(there.expected), apply(membership)))
+    world.edited("A", boot_hold_s=7)
+    assert seen and seen[0] == 1
+
+
+def test_what_was_edited_from_an_older_revision_is_refused(world: World) -> None:
+    settings = world.a.service.settings()["settings"]
+    world.edited("B", boot_hold_s=7)
+    with pytest.raises(RequestRefused, match="changed meanwhile: revision 3"):
+        world.a.service.propose(settings, 2)
+
+
+def test_no_change_is_no_revision(world: World) -> None:
+    assert world.edited("A") == {"revision": 2, "delivered": True, "unprobed": 0}
+
+
+def test_nonsense_is_refused_with_the_field(world: World) -> None:
+    with pytest.raises(ChecksFailed) as failed:
+        world.edited("A", lease_s=1)
+    assert {finding.field for finding in failed.value.findings} == {"advanced.lease_s"}
+    assert world.a.store.heads().applied.number == 2
+
+
+def test_members_do_not_come_and_go_by_editing(world: World) -> None:
+    settings = world.a.service.settings()["settings"]
+    del settings["nodes"][1]
+    with pytest.raises(ChecksFailed, match="by pairing"):
+        world.a.service.propose(settings, 2)
+
+
+def test_a_new_virtual_ip_that_somebody_has_is_refused(world: World) -> None:
+    settings = world.a.service.settings()["settings"]
+    settings["virtual_ips"][0]["address"] = "10.0.0.101/24"
+    world.a.hot.stranger = "02:66:66:66:66:66"
+    with pytest.raises(ChecksFailed) as failed:
+        world.a.service.propose(settings, 2)
+    assert failed.value.findings[0].key == "virtual_ip_in_use"
+    world.a.hot.stranger = ""
+    assert world.a.service.propose(settings, 2)["delivered"]
+
+
+def test_what_does_not_fit_the_other_gateway_is_refused_on_both(world: World) -> None:
+    world.b.hot.own_ports = [port for port in world.b.hot.own_ports if port["name"] != "backup0"]
+    with pytest.raises(ChecksFailed, match="no network port backup0"):
+        world.edited("A", boot_hold_s=7)
+    assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
+
+
+@pytest.mark.parametrize("name", ["A", "B"])
+def test_a_kernel_that_refuses_leaves_the_former_settings(world: World, name: str) -> None:
+    gateway = world.gateways[name]
+    gateway.hot.refuse = "No buffer space"
+    real = gateway.hot.apply
+
+    def refuse_new_only(membership: Any) -> None:
+        gateway.hot.refuse = "No buffer space" if membership.revision == 3 else ""
+        real(membership)
+
+    gateway.hot.apply = refuse_new_only  # type: ignore[method-assign]
+    with pytest.raises(ClusterError, match="No buffer space"):
+        world.gateways[name].service.propose(
+            {**world.a.service.settings()["settings"], "advanced": {"boot_hold_s": 7}}, 2
+        )
+    assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
+    assert world.a.store.heads().prepared is None and world.b.store.heads().prepared is None
+
+
+def test_the_absent_gateway_gets_the_change_later(world: World) -> None:
+    world.cut = True
+    assert world.edited("A", boot_hold_s=7) == {"revision": 3, "delivered": False, "unprobed": 0}
+    assert world.edited("A", boot_hold_s=8) == {"revision": 4, "delivered": False, "unprobed": 0}
+    assert world.a.service.settings()["pending"] and world.a.service.status()["cluster"]["pending"]
+    assert "absent" in str(deliver(world.a))
+    world.cut = False
+    assert deliver(world.a) == "same"
+    assert (hold_s(world.a), hold_s(world.b)) == (8, 8)
+    assert not world.a.service.settings()["pending"] and not world.b.service.settings()["pending"]
+    assert deliver(world.a) == "nothing to deliver"
+
+
+def test_a_returning_gateway_fetches_by_itself(world: World) -> None:
+    world.cut = True
+    world.edited("A", boot_hold_s=7)
+    world.cut = False
+    world.restart("B")
+    world.b.service.on_peer_revision(3)
+    assert deliver(world.b) == "adopted"
+    assert hold_s(world.b) == 7
+
+
+def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(world: World) -> None:
+    world.cut = True
+    world.a.hot.own_ports[0]["addresses"].append("10.20.0.1/24")
+    told = world.a.service.settings()
+    world.a.service.propose({**told["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
+    world.cut = False
+    world.b.service.on_peer_revision(3)
+    for gateway in (world.a, world.b):
+        assert "10.20.0.100 is in none of B's own networks" in str(deliver(gateway))
+        status = gateway.service.status()
+        alarm = next(one for one in status["alarms"] if one["key"] == "settings_unfit")
+        assert "10.20.0.100" in alarm["text"] and alarm["remedy"]
+        assert not status["readiness"]["ready"] and not gateway.service.situation()["readiness"]["ready"]
+    for ask in (world.a.service.failover, world.b.service.failover, lambda: world.a.service.maintenance(True)):
+        with pytest.raises(RequestRefused, match="has other settings"):
+            ask()
+    world.b.hot.own_ports[0]["addresses"].append("10.20.0.2/24")
+    assert deliver(world.a) == "same" and deliver(world.b) == "same"
+    for gateway in (world.a, world.b):
+        assert not gateway.service.status()["alarms"]
+    assert world.a.service.failover()
+
+
+@pytest.mark.parametrize("asker", ["A", "B"])
+@pytest.mark.parametrize("keep", ["mine", "theirs"])
+def test_both_edited_while_apart(world: World, asker: str, keep: str) -> None:
+    world.cut = True
+    world.edited("A", boot_hold_s=7)
+    world.edited("B", boot_hold_s=9)
+    world.cut = False
+    deliver(world.gateways[asker])
+    deliver(world.b if asker == "A" else world.a)
+    assert (hold_s(world.a), hold_s(world.b)) == (7, 7)  # A is the active one
+    for gateway in (world.a, world.b):
+        settings = gateway.service.settings()
+        assert settings["author"] == "A" and settings["conflict"]["author"] == "B"
+        assert settings["conflict"]["settings"]["advanced"]["boot_hold_s"] == 9
+        assert settings["conflict"]["mine"] == (gateway is world.b)
+        assert [alarm["key"] for alarm in gateway.service.status()["alarms"]] == ["settings_conflict"]
+        assert gateway.event_kinds().count("settings_conflict") == 1
+        with pytest.raises(RequestRefused, match="Both gateways") as refused:
+            gateway.service.propose(settings["settings"], settings["revision"])
+        assert "`flask cluster settings --keep mine`" in refused.value.remedy
+    assert world.b.service.resolve_conflict(keep) == {"revision": 4}
+    wanted = 9 if keep == "mine" else 7
+    assert (hold_s(world.a), hold_s(world.b)) == (wanted, wanted)
+    assert not world.a.service.settings()["conflict"] and not world.b.service.settings()["conflict"]
+    with pytest.raises(ClusterError, match="nothing to choose"):
+        world.b.service.resolve_conflict("mine")
+
+
+@pytest.mark.parametrize("delivered", [True, False])
+@pytest.mark.parametrize("at", range(1, 5))
+@pytest.mark.parametrize("author", ["A", "B"])
+def test_a_crash_after_each_message_heals(world: World, author: str, at: int, delivered: bool) -> None:
+    world.tap = Stop(at, delivered)
+    with pytest.raises(Stop.Died):
+        for _ in range(2):
+            world.edited(author, boot_hold_s=7)
+            world.edited(author, boot_hold_s=6)
+    world.tap = lambda _to, _path, deliver: deliver()
+    world.restart(author)
+    for gateway in (world.a, world.b, world.a, world.b):
+        gateway.service.on_peer_revision(0)
+        deliver(gateway)
+    assert hold_s(world.a) == hold_s(world.b)
+    for gateway in (world.a, world.b):
+        assert gateway.store.heads().conflict is None and not gateway.service.settings()["pending"]
+    other = world.gateways["B" if author == "A" else "A"]
+    other.service._revisions._prepared_at = float("-inf")  # what the dead author prepared has aged
+    assert world.edited("A", boot_hold_s=11)["delivered"] and hold_s(world.b) == 11
+
+
+def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def power_off(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
+        answer = deliver()
+        if world.b.store.heads().prepared is not None:
+            raise PeerUnavailable("The other gateway is off.")
+        return answer
+
+    def full(*_arguments: Any) -> None:
+        raise StoreError("The node store cannot be used: database or disk is full.")
+
+    world.tap = power_off
+    assert not world.edited("A", boot_hold_s=7)["delivered"]
+    world.tap = lambda _to, _path, deliver: deliver()
+    with monkeypatch.context() as disk:
+        disk.setattr(NodeStore, "save_heads", full)
+        assert world.restart("B").hot.role == "passive"
+    deliver(world.a)
+    assert hold_s(world.b) == 7 and world.b.store.heads().prepared is None
+
+
+# -- the rest -----------------------------------------------------------------------------------------------------
+
+
+def test_failover_from_either_side(world: World) -> None:
+    assert world.b.service.failover()["took_ms"] == 1.0  # relayed to the active
+    assert (world.a.hot.role, world.b.hot.role) == ("passive", "active")
+    world.b.service.failover()
+    assert (world.a.hot.role, world.b.hot.role) == ("active", "passive")
+    world.b.hot.role = "standalone"
+    with pytest.raises(RequestRefused, match="not ready"):
+        world.a.service.failover()
+
+
+def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(world: World) -> None:
+    upgraded = world.a.service._cluster
+    upgraded.config = replace(upgraded.config, firmware_version="5.4")
+    with full_disk(world.b.store):
+        assert world.a.service.peer_ports()["node_name"] == "B"
+        assert world.b.service.failover()["took_ms"] == 1.0
+        assert world.b.service.status()["peer"]["firmware"] == "5.4"
+    world.b.service.peer_ports()  # any request, once there is room
+    assert world.restart("B").service.status()["peer"]["firmware"] == "5.4"
+
+
+def test_settings_that_a_late_port_kept_out_of_force_come_into_force_with_it(world: World) -> None:
+    """At boot a port may come up later than the agent: the gateway must not stay out of its cluster for that."""
+    hot, job = world.b.hot, world.b.service.periodic_jobs()["put settings in force"][1]
+    assert job() == "in force"
+    hot.membership, hot.refuse = None, "There is no port lan0 on this gateway."
+    world.b.service.start()
+    assert "no port lan0" in (job() or "") and hot.membership is None
+    hot.refuse = ""
+    assert job() == "in force" and hot.membership == world.b.service.membership()
+    applied = len(hot.applied)
+    assert job() == "in force" and len(hot.applied) == applied, "once"
+
+
+def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -> None:
+    service, hot = world.b.service, world.b.hot
+
+    def alarms() -> list[str]:
+        return [alarm["key"] for alarm in service.status()["alarms"]]
+
+    assert "settings_not_in_force" not in alarms()
+    hot.membership, hot.role, hot.refuse = None, "standalone", "There is no port lan0 on this gateway."
+    service.start()
+    found = service.status()
+    assert found["node"]["role"] == "standalone" and found["node"]["phase"] == "out_of_force"
+    assert "not in force: There is no port lan0" in found["node"]["why"] and found["cluster"]["revision"] == 2
+    assert not found["readiness"]["ready"] and "not in force" in found["readiness"]["reasons"][0]
+    (alarm,) = found["alarms"]
+    assert alarm["severity"] == "critical" and "no port lan0" in alarm["text"] and "Mend it." in alarm["remedy"]
+    hot.refuse = "No buffer space"
+    job = service.periodic_jobs()["put settings in force"][1]
+    job()
+    assert "No buffer space" in service.status()["node"]["why"], "the present reason, not the first one"
+    hot.refuse = ""
+    job()
+    assert alarms() == [] and service.status()["node"]["role"] == "passive"
+
+
+def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> None:
+    service, hot = world.b.service, world.b.hot
+    hot.membership, hot.role, hot.refuse = None, "standalone", "There is no port lan0 on this gateway."
+    service.start()
+    service.leave(force=True)
+    found = service.status()
+    assert found["alarms"] == [] and found["cluster"] is None and found["node"].get("phase") != "out_of_force"
+
+
+def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
+    assert world.b.service.maintenance(True, 600) == {"on": True, "left_s": 600}
+    world.restart("B")
+    assert 590 < world.b.hot.maintenance_left_s <= 600
+    world.b.store.set_maintenance_until(Moment.after(-5))
+    world.restart("B")
+    assert world.b.hot.maintenance_left_s == 0
+    world.b.service.periodic_jobs()["housekeeping"][1]()
+    assert world.b.store.maintenance_until() is None
+    world.b.service.maintenance(True, 600)
+    assert world.b.service.maintenance(False, 600)["on"] is False
+    assert world.b.store.maintenance_until() is None
+
+
+def test_after_a_reboot_a_clock_that_went_back_does_not_prolong_maintenance_for_ever(world: World) -> None:
+    world.b.store.set_maintenance_until(replace(Moment.after(4000 * 86400), boot_id="another"))
+    world.restart("B")
+    assert world.b.hot.maintenance_left_s <= 24 * 3600
+
+
+def test_status_has_the_documented_keys(world: World) -> None:
+    status = world.a.service.status()
+    assert set(status) == {
+        "node", "peer", "cluster", "paths", "virtual_ips", "alarms", "readiness", "jobs", "counters", "pairing",
+        "data", "services", "pppoe", "files", "notify", "renewal", "arbiter",
+    }  # fmt: skip
+    assert {"id", "name", "role", "firmware", "version", "protocol"} <= set(status["node"])
+    assert status["peer"]["firmware"] == "5.3" and status["cluster"]["revision"] == 2
+
+
+def test_ports_of_both(world: World) -> None:
+    assert world.a.service.ports() == {"ports": world.a.hot.own_ports}
+    assert world.a.service.peer_ports() == {"ports": world.b.hot.own_ports, "node_name": "B"}
+    world.cut = True
+    with pytest.raises(PeerUnavailable):
+        world.a.service.peer_ports()
+
+
+def test_living_links_go_first_from_own_addresses(world: World) -> None:
+    world.a.hot.path_states = {"sync": "down", "backup": "up"}
+    world.posted.clear()
+    world.a.service.peer_ports()
+    routes = world.posted[0][0]
+    assert [(route.local, route.remote) for route in routes] == [("10.8.0.1", "10.8.0.2"), ("10.9.0.1", "10.9.0.2")]
+
+
+def test_preflight_of_a_formed_and_an_unformed_gateway(world: World) -> None:
+    for gateway in (world.a, world.b):
+        gateway.hot.path_states = {"sync": "up", "backup": "up"}
+    report = world.a.service.preflight()
+    assert report["findings"] == [] and all(check["ok"] for check in report["checked"])
+    assert {"settings", "carrier", "virtual_ip", "disk"} <= {check["key"] for check in report["checked"]}
+    world.b.service.leave()
+    assert [check["key"] for check in world.b.service.preflight()["checked"]] == ["disk", "files"]
+    world.b.hot.own_ports[0]["carrier"] = False
+    entered = settings_of_one(
+        virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
+        links=[{"kind": "sync", "ends": {"": {"port": "sync0", "address": "10.9.0.2/24"}}}],
+    )
+    report = world.b.service.preflight(entered)
+    assert [finding["key"] for finding in report["findings"]] == ["no_carrier"]
+    assert {check["key"]: check["ok"] for check in report["checked"]}["carrier"] is False
+
+
+def test_events_fit_into_one_answer(world: World) -> None:
+    for _ in range(40):
+        world.a.store.record("x", "info", "t" * 500, ["e" * 500] * 20)
+    first = world.a.service.events(1000)["events"]
+    assert 10 < len(first) < 40
+    rest = world.a.service.events(1000, before=first[-1]["id"])["events"]
+    assert rest[0]["id"] == first[-1]["id"] - 1
+
+
+def test_peer_messages_that_are_none_are_counted(world: World) -> None:
+    for message in (b"junk", b"HSMs" + bytes(200)):
+        with pytest.raises(RequestRefused, match="not accepted"):
+            world.a.service.peer(base64.b64encode(message).decode(), "127.0.0.1")
+    assert world.a.service._exchange.refused[SealProblem.MALFORMED] == 1
+    assert world.a.service.status()["counters"]["peer_refused_malformed"] == 1
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b'{"ok": true, "result": []}',
+        b'{"ok": true, "result": null}',
+        b'{"ok": true, "result": {"text": "half of a \\ud83d"}}',
+        b'{"ok": false, "error": {"code": "refused", "message": "half of a \\ud83d"}}',
+        b'{"ok": true, "result": ' + b"[" * 100_000,
+    ],
+)
+def test_an_answer_of_the_other_gateway_that_nobody_could_show_is_none(
+    world: World, monkeypatch: pytest.MonkeyPatch, answer: bytes
+) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", lambda _sealed, _request: answer)
+    with pytest.raises(PeerUnavailable, match="cannot be read"):
+        world.a.service._exchange.ask("hello")
+
+
+STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ffff:192.0.2.9"]
+
+
+@pytest.mark.parametrize("address", STRANGE)
+def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str) -> None:
+    assert not world.a.service._cluster.is_peer_address(address)
+    world.tap = lambda to, path, deliver: world.answer_from(address) if path.endswith("/peer") else deliver()
+    with pytest.raises(ClusterError, match="address that is not"):
+        world.b.service.failover()
+    assert world.a.hot.role == "active"
+
+
+@pytest.mark.parametrize("address", ["10.9.0.2", "::ffff:10.9.0.2", "127.0.0.1", "::1"])
+def test_link_addresses_and_a_web_server_in_front_are_fine(world: World, address: str) -> None:
+    assert world.a.service._cluster.is_peer_address(address)
+
+
+def test_replayed_peer_messages_are_refused(world: World) -> None:
+    world.posted.clear()
+    world.b.service.failover()
+    relayed = world.posted[-1][2]
+    world.b.service.failover()
+    with pytest.raises(RequestRefused, match="not accepted"):
+        world.a.service.peer(base64.b64encode(relayed).decode(), "127.0.0.1")
+    assert world.a.hot.role == "active"
+
+
+def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
+    node_id = world.b.store.node_id
+    world.b.store.close()
+    hot = FakeHot(2)
+    hot.own_ports = [{**port, "mac": port["mac"].replace("02:00", "02:99")} for port in hot.own_ports]
+    clone = world.start("B", hot)
+    assert hot.membership is None and not clone.service.settings()["formed"]
+    assert [alarm["key"] for alarm in clone.service.status()["alarms"]] == ["foreign_machine"]
+    assert "foreign_machine" in clone.event_kinds()
+    with pytest.raises(RequestRefused):
+        clone.service.peer_ports()
+    with pytest.raises(PeerUnavailable):
+        world.a.service.peer_ports()  # it answers nothing with the keys that it was cloned with
+    shown = clone.service.settings()["node_id"]  # what page and command line name this gateway by
+    clone.service.create(
+        settings_of_one(
+            nodes=[{"node_id": shown, "name": "B"}],
+            virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
+            links=[{"kind": "sync", "ends": {shown: {"port": "sync0", "address": "10.9.0.2/24"}}}],
+            advanced={"preferred": shown},
+        )
+    )
+    assert clone.store.node_id != node_id and hot.membership is not None
+    settings = clone.service.settings()["settings"]
+    assert node_id not in str(settings) and settings["advanced"]["preferred"] == clone.store.node_id
+
+
+def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World) -> None:
+    world.b.service.maintenance(True, 600)
+    world.b.store.close()
+    hot = FakeHot(2)
+    cards, hot.own_ports = hot.own_ports, [port("new0", "02:99:00:00:00:01")]
+    late = world.start("B", hot)
+    job = late.service.periodic_jobs()["put settings in force"][1]
+    assert "not the machine" in (job() or "") and hot.membership is None
+    assert late.event_kinds().count("foreign_machine") == 1
+    hot.own_ports = [*hot.own_ports, cards[1]]
+    assert job() == "in force" and hold_s(late) == 3 and hot.maintenance_left_s > 0
+    assert late.service.status()["alarms"] == [] and world.a.service.peer_ports()["node_name"] == "B"
+
+
+def test_virtual_devices_say_nothing_about_the_machine(world: World) -> None:
+    """Their MACs are others at each boot, and they may be there before any network card is."""
+    world.b.store.close()
+    hot = FakeHot(2)
+    hot.own_ports = [{**port("ifb0", "c6:00:00:00:00:01"), "kind": "ifb"}]
+    assert world.start("B", hot).hot.membership is not None
+
+
+def test_a_cloned_disk_whose_network_cards_come_up_late_stays_out(world: World) -> None:
+    world.b.store.close()
+    hot = FakeHot(2, refuse="There is no port lan0 on this gateway.")
+    strange, hot.own_ports = [port("lan0", "02:99:00:00:00:01")], []
+    clone = world.start("B", hot)
+    hot.own_ports, hot.refuse = strange, ""
+    assert "not the machine" in (clone.service.periodic_jobs()["put settings in force"][1]() or "")
+    assert hot.membership is None and not clone.service.settings()["formed"]
+
+
+def test_a_store_that_cannot_be_put_in_force_at_start_is_told(world: World) -> None:
+    world.b.hot.membership = None
+    world.b.hot.refuse = "No such device"
+    world.b.store.close()
+    world.start("B", world.b.hot)
+    assert "apply_failed" in world.b.event_kinds()
+
+
+def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    there = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
+    monkeypatch.setattr(other_managers, "managers_of", lambda _settings: there)
+    monkeypatch.setattr(runner, "managers_of", lambda _settings: there)
+    report = world.a.service.preflight()
+    assert {"key": "managers", "text": "Nothing else configures the shared ports", "ok": True} in report["checked"]
+    assert "port_managed" in {finding["key"] for finding in report["findings"]}
+    _period, look = world.a.service.periodic_jobs()["network managers"]
+    assert "systemd-networkd manages lan0" in str(look())
+    (alarm,) = [one for one in world.a.service.status()["alarms"] if one["key"] == "port_managed"]
+    assert alarm["severity"] == "warning" and "KeepConfiguration=yes" in alarm["remedy"]
+    there.clear()
+    look()
+    assert "port_managed" not in {one["key"] for one in world.a.service.status()["alarms"]}

@@ -1,0 +1,47 @@
+"""The agent's process: how it ends."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.agent.main import EXIT_FAILED
+from tests.unit.gateways import in_memory
+
+#: An agent whose slow half fails while its heartbeat goes on already.
+FAILS = """
+from flask_hsmx_cluster.agent import main as process
+from flask_hsmx_cluster.errors import NetworkError
+
+def start(service):
+    service._hot.snapshot()
+    raise {error}
+
+process.AgentAPI.start = start
+process.main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("error", "told"),
+    [
+        ("NetworkError('The kernel refuses.', 'Mend it.')", "agent: The kernel refuses. Mend it."),
+        ("TimeoutError('nobody answers')", "TimeoutError: nobody answers"),
+    ],
+    ids=["typed", "other"],
+)
+def test_an_agent_that_cannot_start_says_why_and_ends(error: str, told: str) -> None:
+    """It went on without a control socket, and the service manager took it for a sound one."""
+    with in_memory() as root:
+        config = root / "config.json"
+        config.write_text(AgentConfig(str(root), str(root / "agent.sock"), "5.3").to_json())
+        with config.open() as file:
+            done = subprocess.run(
+                [sys.executable, "-c", FAILS.format(error=error)], capture_output=True, text=True, timeout=30,
+                pass_fds=[file.fileno()], env={**os.environ, "HSMX_CLUSTER_CONFIG_FD": str(file.fileno())},
+            )  # fmt: skip
+    assert done.returncode == EXIT_FAILED and done.stderr.splitlines()[-1].endswith(told), done.stderr

@@ -1,0 +1,140 @@
+"""The agent's jobs: what must not wait for others does not, and each runs again."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from apscheduler.executors.pool import ThreadPoolExecutor
+
+from flask_hsmx_cluster.agent.scheduler import THREADS, Jobs
+from flask_hsmx_cluster.agent.store.sqlite import StoreError
+from tests.waiting import within
+
+
+@pytest.fixture
+def jobs() -> Iterator[Jobs]:
+    found = Jobs()
+    yield found
+    found.stop()
+
+
+def test_a_job_apart_runs_while_all_others_wait_for_a_database_that_stands_still() -> None:
+    """Health was not looked at any more: nobody learned that the database was the one that stood still."""
+    jobs, answered, looked = Jobs(), threading.Event(), threading.Event()
+    waiting = threading.Barrier(THREADS + 1)
+
+    def wait() -> str:
+        waiting.wait(30)
+        answered.wait(60)
+        return "answered"
+
+    try:
+        for number in range(THREADS):
+            jobs.every(f"data {number}", 3600, wait)
+        waiting.wait(30)
+        jobs.every("health", 3600, lambda: looked.set() or "looked", apart=True)
+        assert looked.wait(30) and not answered.is_set()
+    finally:
+        answered.set()
+        jobs.stop()
+
+
+class Runs:
+    """A job's work: it counts its runs, and each may do something first."""
+
+    def __init__(self, *acts: Any) -> None:
+        self.acts = list(acts)
+        self.done = threading.Semaphore(0)
+
+    def __call__(self) -> str:
+        if self.acts:
+            self.acts.pop(0)()
+        self.done.release()
+        return "done"
+
+    def next(self) -> bool:
+        """Wait for a run; return whether there was one."""
+        return self.done.acquire(timeout=10)
+
+
+def test_a_job_that_is_wanted_while_it_runs_runs_again_before_the_scheduler_has_counted_it_as_ended(
+    jobs: Jobs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The scheduler dropped that run, and nobody armed the job any more."""
+    run, counted, count = Runs(lambda: jobs.soon("x")), threading.Event(), ThreadPoolExecutor._run_job_success
+
+    def count_late(*arguments: Any) -> None:
+        counted.wait(30)
+        count(*arguments)
+
+    monkeypatch.setattr(ThreadPoolExecutor, "_run_job_success", count_late)
+    jobs.every("x", 3600, run)
+    try:
+        assert run.next() and run.next()
+    finally:
+        counted.set()
+
+
+def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
+    run = Runs()
+    jobs.every("x", lambda: jobs.soon("x") or 3600.0, run)
+    assert run.next() and run.next()
+
+
+def test_a_job_whose_period_cannot_be_told_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A renewal reads from the node store how often it is to be looked at."""
+    monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.PERIOD_UNKNOWN_S", 0.0)
+
+    def period_s() -> float:
+        raise StoreError("The node store cannot be used: disk I/O error")
+
+    run = Runs()
+    jobs.every("x", period_s, run)
+    assert run.next() and run.next()
+
+
+def test_a_job_that_the_agents_end_makes_fail_is_not_in_the_log(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
+    begun, ended = threading.Event(), threading.Event()
+
+    def work() -> str:
+        begun.set()
+        ended.wait(30)
+        raise OSError("the heartbeat has ended")
+
+    jobs.every("data", 3600, work)
+    assert begun.wait(30)
+    jobs.let_end()
+    ended.set()
+    assert within(30, lambda: jobs.as_dicts()[0]["took_ms"] is not None) and caplog.records == []
+
+
+def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
+    """One that is armed anew while it waits for a thread gets two."""
+    ran: list[bool] = []
+
+    def second_thread() -> None:
+        jobs._run(jobs._states["x"])
+        ran.append(run.done.acquire(blocking=False))
+
+    run = Runs(second_thread)
+    jobs.every("x", 3600, run)
+    assert run.next() and ran == [False]
+
+
+def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
+    jobs: Jobs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The heartbeat tells of the step, and a period may have to be read from a disk."""
+    asked: list[threading.Thread] = []
+    run = Runs()
+    clock = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
+    monkeypatch.setattr("flask_hsmx_cluster.agent.scheduler.datetime", clock)
+    jobs.every("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
+    monkeypatch.undo()
+    jobs.rearm()
+    assert run.next() and threading.current_thread() not in asked

@@ -1,0 +1,68 @@
+"""The arbiter's configuration: what reaches the agent, and what is refused."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.arbiter.config import ArbiterConfig, address_of
+from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.errors import ConfigError
+
+GOOD = {
+    "HSMX_CLUSTER_FIRMWARE_VERSION": "1",
+    "HSMX_CLUSTER_ARBITER": "https://192.0.2.7:2379, https://[2001:db8::7]:2379",
+    "HSMX_CLUSTER_ARBITER_CA": "/etc/ca.pem",
+    "HSMX_CLUSTER_ARBITER_CERTIFICATE": "/etc/gateway.pem",
+    "HSMX_CLUSTER_ARBITER_KEY": "/etc/gateway.key",
+}
+
+
+def test_what_is_configured_reaches_the_agent() -> None:
+    found = Config.load({**GOOD, "HSMX_CLUSTER_ARBITER_REQUIRED": "true"}).arbiter
+    assert found is not None
+    assert found.endpoints == ("https://192.0.2.7:2379", "https://[2001:db8::7]:2379")
+    assert found.required
+    told = AgentConfig("/s", "/s/a", "1", arbiter=found.to_json())
+    assert ArbiterConfig.from_json(AgentConfig.from_json(told.to_json()).arbiter) == found
+    assert Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1"}).arbiter is None
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("HSMX_CLUSTER_ARBITER", "http://192.0.2.7:2379"),
+        ("HSMX_CLUSTER_ARBITER", "https://etcd.example.com:2379"),
+        ("HSMX_CLUSTER_ARBITER", "https://192.0.2.7"),
+        ("HSMX_CLUSTER_ARBITER", "https://192.0.2.7:70000"),
+        ("HSMX_CLUSTER_ARBITER", "https://user@192.0.2.7:2379"),
+        ("HSMX_CLUSTER_ARBITER", "https://192.0.2.7:2379/v3"),
+        ("HSMX_CLUSTER_ARBITER", "https://[fe80::1%25eth0]:2379"),
+        ("HSMX_CLUSTER_ARBITER", [7]),
+        ("HSMX_CLUSTER_ARBITER", 7),
+        ("HSMX_CLUSTER_ARBITER", ["https://192.0.2.7:2379"] * 10),
+        ("HSMX_CLUSTER_ARBITER_CA", ""),
+        ("HSMX_CLUSTER_ARBITER_CA", "ca.pem"),
+        ("HSMX_CLUSTER_ARBITER_CERTIFICATE", None),
+        ("HSMX_CLUSTER_ARBITER_KEY", 7),
+        ("HSMX_CLUSTER_ARBITER_REQUIRED", "perhaps"),
+    ],
+)
+def test_what_cannot_work_is_refused_by_the_name_of_its_key(key: str, value: object) -> None:
+    with pytest.raises(ConfigError) as refused:
+        Config.load({**GOOD, key: value})
+    assert refused.value.message.startswith(f"{key} ")
+
+
+@pytest.mark.parametrize("name", ["CA", "CERTIFICATE", "KEY", "REQUIRED"])
+def test_what_has_no_effect_is_refused(name: str) -> None:
+    key = f"HSMX_CLUSTER_ARBITER_{name}"
+    with pytest.raises(ConfigError, match=key):
+        Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", key: "true" if key.endswith("REQUIRED") else "/etc/x.pem"})
+
+
+def test_an_agent_refuses_what_it_cannot_read() -> None:
+    for text in ("[", "[]", "{}", '{"endpoints": ["http://192.0.2.7:1"], "ca": "", "certificate": "", "key": ""}'):
+        with pytest.raises(ConfigError):
+            AgentConfig("/s", "/s/a", "1", arbiter=text)
+    assert address_of("https://[2001:db8::7]:2379") == ("2001:db8::7", 2379)

@@ -1,0 +1,120 @@
+"""The promise's page is what the decision code yields, and has every combination of evidence once."""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.decision import tables
+from flask_hsmx_cluster.decision.bounds import BOUNDS, Fault, Site, bound
+from flask_hsmx_cluster.decision.core import Core
+from flask_hsmx_cluster.decision.model import Timing
+from flask_hsmx_cluster.text import promise as words
+from tests.promise.__main__ import DOCS
+from tests.promise.drawing import drawing
+from tests.promise.page import anchor, page
+from tests.promise.questions import TABLES
+from tests.promise.tables import Column, Table
+
+AGAIN = "run `python -m tests.promise`"
+#: How the decision code takes the role, and gives it up.
+MOVES = ("claim", "step_down")
+
+
+def test_the_page_is_what_the_code_does() -> None:
+    assert (DOCS / "promise.md").read_text() == page(), AGAIN
+
+
+def test_the_drawing_is_that_of_the_timing() -> None:
+    assert (DOCS / "promise.svg").read_text() == drawing(Timing()), AGAIN
+
+
+@pytest.mark.parametrize("table", TABLES, ids=lambda table: table.title)
+def test_each_combination_is_in_one_row(table: Table) -> None:
+    rows = table.rows()
+    for case in table.cases():
+        fitting = [row for row in rows if row.fits(case)]
+        assert len(fitting) == 1 and fitting[0].outcome == table.found[case], case
+
+
+def test_each_way_to_take_or_give_up_the_role_is_in_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A table whose states the code cannot be in misses what it does: so none of its calls may be left out."""
+    places = {
+        (file.name, node.lineno)
+        for file in Path(tables.__file__).parent.glob("*.py")
+        for node in ast.walk(ast.parse(file.read_text()))
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in MOVES
+    }
+    reached = set()
+
+    def watched(move: Callable[..., None]) -> Callable[..., None]:
+        def call(*arguments: Any, **named: Any) -> None:
+            caller = sys._getframe(1)
+            reached.add((Path(caller.f_code.co_filename).name, caller.f_lineno))
+            move(*arguments, **named)
+
+        return call
+
+    for name in MOVES:
+        monkeypatch.setattr(Core, name, watched(getattr(Core, name)))
+    for table in TABLES:
+        assert replace(table).found  # asked anew
+    assert len(places) > 15 and places <= reached, places - reached
+
+
+def test_an_outcome_that_never_comes_or_was_not_declared_is_an_error() -> None:
+    columns = (Column("number", {"one": (1,), "two": (2,)}),)
+    for declared in (("1", "2", "3"), ("1",)):
+        with pytest.raises(ValueError, match="declared"):
+            Table("Number", "", columns, str, declared).rows()
+    assert len(Table("Number", "", columns, str, ("1", "2")).rows()) == 2
+
+
+def test_words_that_stand_for_states_with_different_outcomes_are_an_error() -> None:
+    columns = (Column("number", {"small": (1, 2), "large": (10,)}),)
+    table = Table("Parity", "", columns, lambda number: str(number % 2), ("0", "1"))
+    with pytest.raises(ValueError, match="small"):
+        table.rows()
+
+
+def test_what_makes_no_difference_shares_a_row() -> None:
+    yes_no = {"yes": (True,), "no": (False,)}
+    columns = tuple(Column(name, yes_no) for name in "abc")
+    table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
+    assert table.markdown().splitlines() == [
+        "| a | b | it |", "| --- | --- | --- |", "| yes | yes | True |", "| yes | no | False |", "| no | – | False |",
+    ]  # fmt: skip
+
+
+def test_each_fault_has_a_bound_and_words() -> None:
+    assert set(BOUNDS) == set(Fault) == {Fault(one.fault) for one in words.promises(Site(Timing()))}
+    assert all(bound(fault, Site(Timing())).fault is fault for fault in Fault)
+
+
+def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
+    for fault in Fault:
+        quick, slow = bound(fault, Site(Timing())), bound(fault, Site(Timing(interval_s=1.0, lease_s=4.0)))
+        shared = bound(fault, Site(Timing(), data=True, services=True))
+        assert quick.none_s <= slow.none_s and quick.two_s <= slow.two_s
+        assert quick.none_s <= shared.none_s and quick.two_s <= shared.two_s
+
+
+def test_times_in_words_are_never_too_short() -> None:
+    assert [words.at_most(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
+        "never", "0.20 s", "0.21 s", "1.00 s", "1.0 s", "2.1 s", "while it lasts",
+    ]  # fmt: skip
+
+
+def test_links_within_the_page_lead_somewhere() -> None:
+    text = (DOCS / "promise.md").read_text()
+    for name in set(re.findall(r"\]\(((?:\.\./)?[\w.-]+\.(?:md|svg))", text)):
+        assert (DOCS / name).is_file(), name
+    headings = {anchor(title) for title in re.findall(r"^#+ (.*)$", text, re.MULTILINE)}
+    assert set(re.findall(r"\]\(#([^)]+)\)", text)) <= headings

@@ -1,0 +1,121 @@
+"""Each way of writing a file is noticed, also while the file stays open."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.files import tracker
+from flask_hsmx_cluster.files.config import Tree
+from flask_hsmx_cluster.files.state_files import StateFiles
+from flask_hsmx_cluster.files.status import Seen
+from flask_hsmx_cluster.files.tracker import Tracker
+
+LEASES = {b"leases"}
+
+
+class Followed:
+    """A tree with more files than are polled at once, and a clock of its own."""
+
+    def __init__(self, directory: Path) -> None:
+        self.root, self._now = directory / "tree", 0.0
+        for path in (self.root, directory / "files"):
+            path.mkdir()
+        for name in ("leases", *map(str, range(3 * tracker.POLLED))):
+            (self.root / name).write_bytes(b"1234")
+            os.utime(self.root / name, (1, 1))
+        self._said: list[set[bytes] | None] = []
+        tree, places = Tree("a", str(self.root)), StateFiles(str(directory))
+        self._tracker = Tracker(tree, places, lambda _name, paths: self._said.append(paths))
+        self._tracker.polls = True
+        assert self.said() == [None]
+
+    def said(self, after_s: float = 0.5) -> list[set[bytes] | None]:
+        self._said, self._now = [], self._now + after_s
+        self._tracker.catch_up(self._now)
+        return self._said
+
+
+@pytest.fixture
+def tree(tmp_path: Path) -> Followed:
+    return Followed(tmp_path)
+
+
+@pytest.fixture
+def file(tree: Followed) -> Iterator[int]:
+    with (tree.root / "leases").open("r+b") as opened:
+        yield opened.fileno()
+
+
+WRITES: dict[str, Callable[[int], object]] = {
+    "appended": lambda file: os.pwrite(file, b"5", 4),
+    "in place": lambda file: os.pwrite(file, b"5", 0),
+    "cut": lambda file: os.truncate(file, 0),
+    "to what it was": lambda file: [os.pwrite(file, one, 0) for one in (b"5", b"1")],
+}
+
+
+@pytest.mark.parametrize("how", WRITES)
+def test_a_write_is_told_once(tree: Followed, file: int, how: str) -> None:
+    WRITES[how](file)
+    assert tree.said() == [LEASES] and tree.said() == []
+
+
+def test_each_write_to_a_mapping_is_told(tree: Followed, file: int) -> None:
+    with mmap.mmap(file, 0) as mapped:
+        assert tree.said() == []
+        for value in range(4):
+            mapped[0] = value
+            assert tree.said(30) == [LEASES] and tree.said() == []
+
+
+def test_a_mapping_is_followed_after_another_writer_has_closed_the_file(tree: Followed, file: int) -> None:
+    with mmap.mmap(file, 0) as mapped:
+        mapped[0] = 0
+        (tree.root / "leases").open("ab").close()
+        assert tree.said() == [LEASES]
+        mapped[0] = 1
+        assert tree.said() == [LEASES]
+
+
+def test_of_a_rotation_the_files_are_told_before_what_went(tree: Followed, file: int) -> None:
+    (tree.root / "leases").rename(tree.root / "leases.1")
+    assert tree.said() == [{b"leases.1"}, None]
+    os.write(file, b"late")
+    assert tree.said() == [{b"leases.1"}]
+
+
+def test_a_large_file_is_told_less_often_but_at_once_when_closed(
+    tree: Followed, file: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tracker, "WRITTEN_PER_S", 1)
+    os.write(file, b"a")
+    assert tree.said() == [LEASES]
+    os.write(file, b"b")
+    assert tree.said() == [] and tree.said(4) == [LEASES]
+    (tree.root / "leases").write_text("done")
+    assert tree.said() == [LEASES]
+
+
+def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
+    seen, pulled = Seen(), []
+    for now in range(700):
+        seen.told(["a"], now)
+        seen.compared({"a": False}, now, "")
+        if seen.may_pull("a", now):
+            pulled.append(now)
+    assert pulled == [300, 600] and seen.may_pull("a", 703)
+
+
+def test_a_directory_that_is_made_anew_is_followed_at_once(tree: Followed) -> None:
+    shutil.rmtree(tree.root)
+    assert tree.said() == [None] and tree.said() == []
+    tree.root.mkdir()
+    assert tree.said() == [None]
+    (tree.root / "leases").write_text("new")
+    assert tree.said() == [LEASES]

@@ -1,0 +1,90 @@
+"""A port gets another MAC, as a bond does: the other gateway is no other device, and another device still is one."""
+
+from __future__ import annotations
+
+import struct
+
+import pytest
+
+from flask_hsmx_cluster.decision import events
+from flask_hsmx_cluster.decision.evidence import FORMER_MAC_S
+from flask_hsmx_cluster.decision.failure_detection import SIGNS_WITHIN_S, UNSIGNED_MOST
+from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.linux.netlink import RTM_NEWLINK
+from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, session_of
+
+NEW, GUEST = bytes.fromhex("020000001100"), bytes.fromhex("02eeeeeeeeee")
+
+
+class Watcher:
+    """A passive gateway, and what it has said of conflicts."""
+
+    def __init__(self) -> None:
+        self.core = core_at(1000.0)
+        self.core.handle(events.Carrier("lan0", True), 1000.0)
+        self.said: list[str] = []
+
+    def run(self, seconds: float, signed: bytes | None, *answering: bytes, later_settings: bool = False) -> bool:
+        """Let time pass; return whether there is an alarm then."""
+        core = self.core
+        for _ in range(round(seconds * 10)):
+            now = core.now + 0.1
+            coming: list[events.Event] = [events.AddressSeen("lan0", mac, "10.0.0.100") for mac in answering]
+            if signed:
+                beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(1, "b" * 32),
+                                 revision=core.plan.revision + later_settings,
+                            ports=(PortReport(signed, carrier=True),))  # fmt: skip
+                coming.insert(0, events.Heard("sync", beat))
+            effects = [effect for event in coming for effect in core.handle(event, now)] + core.wake(now)
+            self.said += [one.text for one in effects if isinstance(one, events.Note) and one.kind == "conflict"]
+        return core.ports["lan0"].conflict(core.now)
+
+
+@pytest.fixture
+def watcher() -> Watcher:
+    watcher = Watcher()
+    watcher.run(2, PEER_MAC, PEER_MAC)
+    return watcher
+
+
+def test_a_mac_that_answers_before_it_is_signed_is_no_alarm_and_no_evidence(watcher: Watcher) -> None:
+    answered_at = watcher.core.now
+    assert not watcher.run(2, PEER_MAC, NEW) and watcher.core.ports["lan0"].answered_at == answered_at
+    assert not watcher.run(5, NEW, NEW) and not watcher.said
+
+
+def test_an_alarm_ends_when_its_mac_is_signed(watcher: Watcher) -> None:
+    assert watcher.run(SIGNS_WITHIN_S + 1, PEER_MAC, NEW)
+    assert not watcher.run(0.1, NEW)
+
+
+def test_the_former_mac_is_another_devices_only_after_a_while(watcher: Watcher) -> None:
+    assert not watcher.run(FORMER_MAC_S - 1, NEW, PEER_MAC)
+    assert watcher.run(SIGNS_WITHIN_S + 2, NEW, PEER_MAC)
+
+
+def test_the_new_mac_is_known_while_the_settings_differ(watcher: Watcher) -> None:
+    watcher.run(1, NEW, NEW)
+    assert not watcher.run(5, NEW, NEW, later_settings=True)
+
+
+def test_a_mac_that_changed_while_this_gateway_was_off_is_no_alarm() -> None:
+    watcher = Watcher()
+    assert not watcher.run(0.3, None, NEW) and not watcher.run(5, NEW, NEW) and not watcher.said
+
+
+def test_one_frame_of_a_guest_is_an_alarm_even_during_a_change(watcher: Watcher) -> None:
+    watcher.run(0.1, PEER_MAC, NEW, GUEST)
+    assert watcher.run(SIGNS_WITHIN_S + 1, NEW, NEW)
+    assert watcher.said == ["Another device (02:ee:ee:ee:ee:ee) uses 10.0.0.100 on lan0"]
+
+
+def test_many_macs_are_one_alarm_and_few_are_kept(watcher: Watcher) -> None:
+    assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
+    assert len(watcher.said) == 1 and len(watcher.core.ports["lan0"].unsigned) <= UNSIGNED_MOST
+
+
+def test_the_next_heartbeat_signs_the_new_mac() -> None:
+    session = session_of(core_at(0.0))
+    session.netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
+    assert session._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW and session.stale

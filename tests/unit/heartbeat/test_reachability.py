@@ -1,0 +1,182 @@
+"""What counts as "guests get no answer", and what does not."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from ipaddress import ip_address, ip_interface, ip_network
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.heartbeat import reachability
+from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
+from flask_hsmx_cluster.linux.address_lease import SharedAddress, SharedRoute
+from flask_hsmx_cluster.linux.netlink import KernelAddress, KernelRoute
+from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, session_of
+
+SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_interface("10.0.0.100/24").network)
+
+
+class Gateway:
+    """A session, with the wire and the kernel around it."""
+
+    def __init__(self):
+        self.session = session = session_of(core_at(0.0))
+        self.core, self.port = session.core, session.watched["lan0"]
+        self.core.ports["lan0"].carrier = True
+        session.lease.addresses = session.lease.networks = [SHARED]
+        session.lease.routes = []
+        session.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
+        session.requests.route_to = lambda to: self.route(to) if to[0] == 10 else self.default
+        self.default = KernelRoute(9)
+        session.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
+        self.route = lambda guest: KernelRoute(2)
+        self.answering, self.forwards, self.asked = True, True, []
+        wire = SimpleNamespace(
+            ask=lambda question, insist: not self.asked.append(question),
+            answers=lambda: {SHARED.interface.ip.packed} if self.answering else set(),
+        )
+        self.reachability = Reachability(Pinger(lambda: wire))
+        self.be(Role.PASSIVE, holds=True)
+
+    def be(self, role, **told):
+        core = self.core
+        core.role, core.renewed_at, core.peer_at = role, 0.0, 0.0
+        ports = (PortReport(PEER_MAC, **told),)
+        core.peer = Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, "b"), revision=core.plan.revision, ports=ports)
+
+    def tick(self, seconds):
+        for _ in range(seconds):
+            self.reachability.tick(self.session)
+        return " ".join(alarm.text for alarm in self.reachability.alarms)
+
+
+@pytest.fixture
+def gateway(monkeypatch):
+    gateway = Gateway()
+    monkeypatch.setattr(reachability, "forwards", lambda port, version: gateway.forwards)
+    return gateway
+
+
+def test_an_address_is_mute_after_five_questions_and_until_it_answers(gateway):
+    seen = []
+    for gateway.answering, seconds in ((True, 2), (False, 4), (False, 1), (True, 1)):
+        gateway.tick(seconds)
+        seen.append((gateway.port.replies, gateway.port.mute))
+    assert seen == [(True, False), (False, False), (False, True), (True, False)]
+
+
+def test_an_address_that_never_answered_is_not_mute_and_is_seldom_asked(gateway):
+    gateway.answering = False
+    gateway.tick(60)
+    assert not gateway.port.mute and len(gateway.asked) == 4
+
+
+def test_an_address_that_answered_here_has_to_answer_on_the_other_gateway(gateway):
+    gateway.answering = False
+    gateway.be(Role.ACTIVE, replies=True)
+    gateway.tick(1)
+    gateway.be(Role.PASSIVE, holds=True)
+    gateway.tick(6)
+    assert gateway.port.mute
+
+
+@pytest.mark.parametrize("lacks", ["own address", "ARP", "carrier"])
+def test_who_cannot_ask_says_nothing(gateway, lacks):
+    gateway.tick(2)
+    gateway.answering = False
+    evidence = gateway.core.ports["lan0"]
+    evidence.carrier, evidence.unanswered = lacks != "carrier", 3 * (lacks == "ARP")
+    if lacks == "own address":
+        gateway.session.reconciler.own = []
+    gateway.tick(20)
+    assert not gateway.port.mute
+
+
+@pytest.mark.parametrize(
+    ("route", "said"),
+    [
+        (lambda guest: KernelRoute(0), "discards them"),
+        (lambda guest: KernelRoute(7), "sends them to another port"),
+        (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),  # a part of the network lies elsewhere
+    ],
+)
+def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
+    gateway.be(Role.ACTIVE)
+    gateway.route = route
+    assert not gateway.tick(1)
+    assert said in gateway.tick(1)
+    assert gateway.core.health.causes == ({Cause(CauseKind.UNREACHABLE)} if said else set())
+
+
+def test_a_second_port_in_the_same_network_moves_nothing(gateway):
+    gateway.be(Role.ACTIVE)
+    gateway.session.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
+    gateway.route = lambda guest: KernelRoute(3)
+    assert "another port" in gateway.tick(2) and not gateway.core.health.causes
+
+
+def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
+    gateway.be(Role.ACTIVE, mute=True)
+    assert gateway.tick(1).startswith("A shared address on lan0 answers ARP, but")
+    gateway.be(Role.PASSIVE, holds=True)
+    assert gateway.tick(60).startswith("Found while this gateway was active: A shared")
+    assert gateway.core.health.mended(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
+    gateway.be(Role.ACTIVE)
+    assert not gateway.tick(1)
+
+
+def test_forwarding_counts_where_it_was_on(gateway):
+    gateway.be(Role.ACTIVE)
+    seen = []
+    for gateway.forwards in (False, True, False, True):
+        seen.append("does not forward" in gateway.tick(2))
+    assert seen == [False, False, True, False]
+
+
+def test_a_passive_gateway_that_does_not_forward_as_the_other_one_does_is_warned(gateway):
+    gateway.forwards, gateway.core.peer = False, replace(gateway.core.peer, forwards=True)
+    assert "does not forward" in gateway.tick(2) and not gateway.core.health.causes
+
+
+@pytest.mark.parametrize(("device", "counts"), [(2, True), (9, False), (0, False)], ids=["shared", "PPPoE", "none"])
+def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, device, counts):
+    gateway.default = KernelRoute(device)
+    gateway.tick(1)
+    gateway.be(Role.ACTIVE)
+    gateway.default = KernelRoute(0)
+    assert ("default route over lan0 is gone" in gateway.tick(2)) == bool(gateway.core.health.causes) == counts
+
+
+@pytest.mark.parametrize(
+    ("found", "severities"),
+    [(KernelRoute(2, via=bytes([10, 0, 0, 9])), []), (KernelRoute(9), ["warning"]), (KernelRoute(0), ["critical"])],
+)
+def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, severities):
+    route = SharedRoute(ip_network("192.0.2.1/32"), ip_address("10.0.0.9"), SHARED.interface.ip, 2)
+    gateway.session.lease.routes, gateway.default = [route], found
+    gateway.be(Role.ACTIVE)
+    gateway.tick(4)
+    assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
+
+
+def test_the_uplink_may_be_closed(gateway):
+    gateway.default = KernelRoute(2)
+    gateway.be(Role.ACTIVE)
+    gateway.tick(1)
+    gateway.be(Role.ACTIVE, mute=True)
+    assert not gateway.tick(5)
+
+
+def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
+    own, seen = gateway.session.reconciler.own, []
+    for gateway.session.reconciler.own in (own, [], own):
+        seen.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
+    assert seen == [False, True, False]
+
+
+def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addresses(gateway):
+    gateway.session.enslaved = {"lan0": "bridge", "sync0": "bond"}
+    assert gateway.tick(1) == "Port lan0 is part of a bridge: its addresses serve nobody."
+    assert gateway.core.health.causes == {Cause(CauseKind.ENSLAVED)}

@@ -1,0 +1,164 @@
+"""The present reign in memory: what anybody may have put there instead is nothing."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Callable
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.decision.model import MOST_TERM
+from flask_hsmx_cluster.heartbeat import startup
+from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, TermMemory
+from flask_hsmx_cluster.linux.clock import machine_boot_id
+
+
+@pytest.fixture
+def memory(tmp_path: Path) -> TermMemory:
+    return TermMemory(tmp_path / "reign")
+
+
+def of(term: int, asked: bool = False) -> ActiveTerm:
+    return ActiveTerm(term, "node", "cluster", asked)
+
+
+def recalled(memory: TermMemory) -> ActiveTerm | None:
+    return memory.recall("node", "cluster")
+
+
+def test_one_reign_is_remembered_until_it_is_forgotten(memory: TermMemory) -> None:
+    assert recalled(memory) is None
+    memory.remember(of(7))
+    memory.remember(of(9, asked=True))
+    assert recalled(TermMemory(memory.path)) == of(9, asked=True)
+    assert [one.name for one in memory.path.parent.iterdir()] == ["reign"], "nothing is left beside it"
+    memory.forget()
+    memory.forget()
+    assert recalled(memory) is None
+
+
+def test_another_boot_of_the_machine_knows_of_none(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+    memory.remember(of(7))
+    monkeypatch.setattr(startup, "machine_boot_id", lambda: "another boot")
+    assert recalled(TermMemory(memory.path)) is None
+
+
+def test_neither_does_another_cluster_nor_another_identity(memory: TermMemory) -> None:
+    memory.remember(of(7))
+    assert memory.recall("node", "another") is memory.recall("another", "cluster") is None
+    assert recalled(memory) == of(7)
+
+
+def sound(**other: object) -> str:
+    return json.dumps({**asdict(of(7)), "boot_id": machine_boot_id(), **other})
+
+
+@pytest.mark.parametrize(
+    "written",
+    ["", "7", "[]", "{", "\0" * 300, "[" * 200, sound()[:-1], sound(term=0), sound(term=-1), sound(term=MOST_TERM + 1),
+     sound(term=True), sound(term=7.0), sound(term="7"), sound(asked=1), sound(boot_id="")],
+)  # fmt: skip
+def test_what_makes_no_sense_is_no_reign(memory: TermMemory, written: str) -> None:
+    memory.path.write_text(written)
+    assert recalled(memory) is None
+
+
+def test_where_it_cannot_be_remembered_an_earlier_one_is_forgotten(
+    memory: TermMemory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    memory.remember(of(7))
+    memory.path.with_suffix(".new").mkdir()
+    with pytest.raises(OSError):
+        memory.remember(of(8))
+    assert recalled(memory) is None
+
+
+def test_without_room_nothing_is_left_either(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+    memory.remember(of(7))
+    with monkeypatch.context() as full:
+        full.setattr(Path, "replace", lambda *_: (_ for _ in ()).throw(OSError(28, "No space left on device")))
+        with pytest.raises(OSError):
+            memory.remember(of(8))
+    assert list(memory.path.parent.iterdir()) == []
+
+
+# Where it is: anybody may write into shared memory ------------------------------------------------------------------
+
+
+@pytest.fixture
+def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    shared = tmp_path / "shm"
+    shared.mkdir()
+    monkeypatch.setattr(startup, "SHARED_MEMORY", shared)
+    return shared
+
+
+def gateway(place: Path, name: str = "a") -> Path:
+    (place / name).mkdir(exist_ok=True)
+    return place / name
+
+
+def test_each_gateway_of_a_machine_finds_its_own(tmp_path: Path, shared: Path) -> None:
+    here, there = gateway(tmp_path), gateway(tmp_path, "b")
+    TermMemory.of(here).remember(of(7))
+    assert recalled(TermMemory.of(here)) == of(7) and recalled(TermMemory.of(there)) is None
+    assert [one.stat().st_mode & 0o777 for one in shared.iterdir()] == [0o700, 0o700]
+
+
+def test_its_name_follows_from_nothing_that_others_know(tmp_path: Path, shared: Path) -> None:
+    names = set()
+    for _ in range(2):
+        state = gateway(tmp_path)
+        TermMemory.of(state).remember(of(7))
+        names |= {one.name for one in shared.iterdir()}
+        shutil.rmtree(state)
+    assert len(names) == 2
+
+
+def by_anybody(path: Path) -> None:
+    path.mkdir()
+    path.chmod(0o777)
+
+
+def by_a_user(path: Path) -> None:
+    path.mkdir(0o700)
+    os.chown(path, 12345, -1)
+
+
+def by_a_link(path: Path) -> None:
+    (path.parent / "elsewhere").mkdir(0o700)
+    path.symlink_to("elsewhere")
+
+
+@pytest.mark.parametrize(
+    "taken",
+    [by_anybody, by_a_link, Path.touch,
+     pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away"))],
+)  # fmt: skip
+def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
+    tmp_path: Path, shared: Path, taken: Callable[[Path], None]
+) -> None:
+    """Since the machine ran last everybody can know the name."""
+    state = gateway(tmp_path)
+    TermMemory.of(state).remember(of(6))
+    [known] = shared.iterdir()
+    shutil.rmtree(known) if known.is_dir() else known.unlink()
+    taken(known)
+    TermMemory.of(state).remember(of(7))
+    assert recalled(TermMemory.of(state)) == of(7)
+    assert not known.is_dir() or list(known.iterdir()) == []
+
+
+def test_an_agent_without_shared_memory_starts(
+    tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    shared.rmdir()
+    memory = TermMemory.of(gateway(tmp_path))
+    assert "will give up the addresses" in caplog.text and recalled(memory) is None
+    memory.forget()
+    with pytest.raises(OSError):
+        memory.remember(of(7))

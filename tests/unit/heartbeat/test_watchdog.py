@@ -1,0 +1,21 @@
+"""What systemd hears of the agent."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.heartbeat.watchdog import Watchdog, ending
+
+
+def test_systemd_hears_of_begin_heartbeat_and_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        systemd.settimeout(5)
+        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+        Watchdog().ping()
+        ending()
+        assert [systemd.recv(100) for _ in range(3)] == [b"READY=1", b"WATCHDOG=1", b"STOPPING=1\nWATCHDOG_USEC=0"]
+    ending()  # nobody listens any more

@@ -1,0 +1,320 @@
+"""The agent's unit as it is installed, and what an older one lacks."""
+
+from __future__ import annotations
+
+import grp
+import json
+import os
+import pwd
+import subprocess
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from threading import Thread
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.installation import checks, machine, unit
+from flask_hsmx_cluster.linux import nftables
+from flask_hsmx_cluster.pppoe import pppd
+from flask_hsmx_cluster.services.config import ServicesConfig, service_from
+from flask_hsmx_cluster.settings import revisions
+from flask_hsmx_cluster.settings.revisions import Heads
+from tests.unit.networks.test_networks import KEY
+from tests.unit.settings.test_rules import GOOD, A
+
+SITE = unit.Site("/opt/firmware/firmware.py:app", ("/opt/firmware/venv/bin/flask",))
+
+
+def test_the_unit_has_this_machines_paths_and_is_otherwise_the_shipped_one() -> None:
+    text = unit.render(SITE)
+    assert unit.read(text)["ExecStart"] == ["/opt/firmware/venv/bin/flask cluster agent"]
+    assert unit.read(text)["Environment"] == ["FLASK_APP=/opt/firmware/firmware.py:app"]
+    changed = set(text.splitlines()) ^ set(unit.SHIPPED.read_text().splitlines())
+    assert {line.partition("=")[0] for line in changed} <= {"Environment", "ExecStart"}
+    assert list(unit.differences(text)) == []
+
+
+def test_the_unit_of_a_firmware_in_a_home_with_odd_names() -> None:
+    site = unit.Site("/home/max 100%/app.py", ("/home/max 100%/bin/flask",), "/srv/state",
+                     environment_files=("/etc/env",), writes=("/srv/a b",))
+    found = unit.read(unit.render(site))
+    assert found["ExecStart"] == ['"/home/max 100%%/bin/flask" cluster agent']
+    assert found["Environment"] == ['"FLASK_APP=/home/max 100%%/app.py"']
+    assert found["ProtectHome"] == ["read-only"] and "StateDirectory" not in found
+    assert found["ReadWritePaths"] == ["/srv/state", '"-/srv/a b"'] and found["EnvironmentFile"] == ["/etc/env"]
+
+
+#: As 0.1 had people write it.
+BY_HAND = """[Service]
+User=gateway
+Group=web
+SupplementaryGroups=dip
+WorkingDirectory=/opt/firmware
+Environment=FLASK_APP=x
+Environment=FLASK_APP=old:app MODE=hotel
+EnvironmentFile=-/etc/a 1%%
+ExecStart=/usr/bin/flask cluster agent
+AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW CAP_NET_BIND_SERVICE
+CPUSchedulingPolicy=rr
+ReadWritePaths=/srv/portal "/srv/my disk"
+"""
+
+
+def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
+    assert machine.site_of(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
+    unit.INSTALLED.parent.mkdir(parents=True)
+    unit.INSTALLED.write_text(BY_HAND)
+    stated = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
+    for _ in range(2):
+        text = unit.render(machine.site_of(stated, "x:app", []))
+        found, former = unit.read(text), unit.read(BY_HAND)
+        assert found.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]  # the last one counts
+        assert found.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
+        assert {key: found[key] for key in former if key in found and key != "ExecStart"} == {
+            key: value for key, value in former.items() if key not in ("Environment", "ReadWritePaths", "ExecStart")
+        }
+        assert found["CapabilityBoundingSet"] == found["AmbientCapabilities"]
+        assert list(unit.differences(text)) == []
+        unit.INSTALLED.write_text(text)
+
+
+def test_a_site_with_a_user_of_its_own_for_the_agent_keeps_it(root: Path) -> None:
+    machine.POLKIT.parent.mkdir(parents=True)
+    machine.POLKIT.write_text("by hand")
+    run = mock.Mock(return_value="")
+    setup = machine.Installer(config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}]), run)
+    setup.install(unit.Site("x:app", ("flask",), former=BY_HAND))
+    assert "useradd" not in [call.args[0] for call in run.call_args_list]
+    assert 'subject.user == "gateway"' in machine.POLKIT.read_text()
+    assert machine.POLKIT.with_name(f"{machine.POLKIT.name}.before").read_text() == "by hand"
+
+
+def test_what_the_released_unit_lacks_is_named() -> None:
+    old = unit.SHIPPED.read_text().replace("ProtectHome=tmpfs", "ProtectHome=yes").replace("KillMode=mixed\n", "")
+    assert {key for key, _present, _wanted in unit.differences(old)} == {"KillMode"}
+    # A drop-in comes behind the unit: the last setting counts, and sets add up.
+    assert list(unit.differences(f"{old}\n[Service]\nKillMode=mixed\n")) == []
+    more = unit.render(SITE) + "[Service]\nAmbientCapabilities=CAP_NET_BIND_SERVICE\nNice=0\n"
+    assert list(unit.differences(more)) == []
+    assert [key for key, *_ in unit.differences(more + "AmbientCapabilities=\n")] == ["AmbientCapabilities"]
+
+
+def test_only_with_the_drop_in_pppd_may_become_root() -> None:
+    text = unit.render(SITE)
+    assert unit.forbids_setuid(text)
+    assert not unit.forbids_setuid(f"{text}\n{machine.PPPOE_TEXT}")
+    assert machine.PPP_PEER.name == pppd.PEER_FILE and machine.PPP_PEER_TEXT.split("\n") == [*pppd.PRIVILEGED, ""]
+
+
+@pytest.mark.parametrize(
+    ("given", "found"),
+    [("firmware:app", "{here}/firmware:app"), ("firmware.py", "{here}/firmware.py"),
+     ("pack.web:create('x:y')", "{here}/pack.web:create('x:y')"), (None, "{here}/app.py"),
+     ("elsewhere.installed:app", "elsewhere.installed:app")],
+)  # fmt: skip
+def test_the_app_is_found_from_any_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str | None, found: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("firmware.py", "app.py", "pack/web.py"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("")
+    assert machine.app_path(given) == found.format(here=tmp_path)
+
+
+@pytest.fixture
+def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A machine on which root writes below a directory, and knows no user but its own."""
+    for module, name in ((unit, "INSTALLED"), (machine, "POLKIT"), (machine, "PPPOE"), (machine, "PPP_PEER"),
+                         (machine, "SYSCTL")):
+        monkeypatch.setattr(module, name, tmp_path / str(getattr(module, name)).lstrip("/"))
+    monkeypatch.setattr(machine, "write_sysctl", mock.Mock())
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(machine.pwd, "getpwnam", mock.Mock(side_effect=KeyError))
+    monkeypatch.setattr(machine.grp, "getgrnam", mock.Mock(side_effect=KeyError))
+    return tmp_path
+
+
+def config(**more: object) -> Config:
+    return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", **more})
+
+
+def test_install_twice_and_take_it_back(root: Path) -> None:
+    run = mock.Mock(return_value="")
+    stated = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": "kea.service"}])
+    setup = machine.Installer(stated, run)
+    setup.install(SITE)
+    commands = [call.args for call in run.call_args_list]
+    assert commands[0][:2] == ("useradd", "--system") and commands[0][-1] == "hsmx-cluster"
+    assert [("systemctl", verb, unit.NAME) in commands for verb in ("enable", "start")] == [True, True]
+    machine.write_sysctl.assert_called_once_with(Path("ipv4/ip_nonlocal_bind"), "1")  # type: ignore[attr-defined]
+    assert unit.INSTALLED.read_text() == unit.render(SITE) and '["kea.service"]' in machine.POLKIT.read_text()
+
+    unit.INSTALLED.write_text("an older one")
+    again = machine.Installer(stated, run)
+    again.install(SITE)
+    assert again.renewed and unit.INSTALLED.with_name(f"{unit.NAME}.before").read_text() == "an older one"
+
+    gone = machine.Installer(stated, run)
+    gone.uninstall()
+    assert [path for path in root.rglob("*") if path.is_file()] == []
+
+
+def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """usermod gives a user that has processes another shell, but no other home."""
+    stated = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
+    user = mock.Mock(pw_dir="/var/lib/hsmx-cluster", pw_shell="/usr/sbin/nologin")
+    monkeypatch.setattr(machine.pwd, "getpwnam", lambda _name: user)
+    run = mock.Mock(return_value="")
+    machine.Installer(stated, run).install(SITE)
+    assert run.call_args_list[0].args == ("usermod", "--shell", "/bin/sh", "hsmx-cluster")
+    user.pw_dir = "/home/hsmx-cluster"  # as version 0.1 had it made
+    with pytest.raises(RequestRefused, match="cannot while the agent runs"):
+        machine.Installer(stated, run).install(SITE)
+
+
+def test_a_state_directory_elsewhere_is_made_for_the_agent(root: Path) -> None:
+    """systemd makes only those that ``StateDirectory=`` names."""
+    me, mine = pwd.getpwuid(os.getuid()).pw_name, grp.getgrgid(os.getgid()).gr_name
+    former = f"[Service]\nExecStart=x\nUser={me}\nGroup={mine}\n"
+    state_dir = root / "lib/firmware/cluster"
+    run = mock.Mock(side_effect=lambda *command, **_: nftables.run(*command) if command[0] == "install" else "")
+    for changed in (True, False):
+        setup = machine.Installer(config(), run)
+        setup.install(unit.Site("x:app", ("flask",), str(state_dir), former=former))
+        assert (str(state_dir) in [change.what for change in setup.changes]) is changed
+        assert state_dir.stat().st_mode & 0o777 == 0o750 and state_dir.owner() == me
+
+
+def test_purging_takes_the_state_and_its_memory(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "SHARED_MEMORY", root / "shm")
+    state_dir, memory, other = root / "state", root / "shm/gateway", root / "etc"
+    for target in (memory, other):  # the agent's user may let the link lead anywhere
+        for directory in (memory, state_dir, other):
+            directory.mkdir(parents=True, exist_ok=True)
+        (state_dir / "memory").symlink_to(target)
+        machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value="")).uninstall(
+            purge=True
+        )
+        assert not state_dir.exists() and other.exists() and memory.exists() is (target is other)
+
+
+def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
+    state_dir = root / "state"
+    store = NodeStore(state_dir / "node.sqlite")
+    store.save_heads(Heads(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
+    store.close()
+    setup = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value=""))
+    with pytest.raises(RequestRefused, match="still in a cluster"):
+        setup.uninstall(purge=True)
+    assert setup.changes == []
+    setup.uninstall()
+    assert state_dir.exists()
+    setup.uninstall(purge=True, force=True)
+    assert not state_dir.exists()
+
+    NodeStore(state_dir / "node.sqlite").close()
+    setup.uninstall(purge=True)  # it has left
+    assert not state_dir.exists()
+
+
+def test_what_cannot_be_installed_is_told(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = mock.Mock(return_value="")
+    with pytest.raises(RequestRefused, match="pppd is not installed"):
+        machine.Installer(config(), run).install(SITE, pppoe=True)
+    with pytest.raises(ConfigError, match="4000000000"):
+        machine.Installer(config(HSMX_CLUSTER_ALLOWED_UIDS=[4000000000]), run).install(SITE)
+    monkeypatch.setattr(os, "geteuid", lambda: 1)
+    with pytest.raises(RequestRefused, match="Only root"):
+        machine.Installer(config(), run).install(SITE)
+
+
+def test_the_checks_name_steps_of_the_page() -> None:
+    headings = [line.removeprefix("### ") for line in _page("installation.md").splitlines() if line.startswith("### ")]
+    titles = [title for title, _text, _look in checks.STEPS.values()]
+    assert [heading for heading in headings if heading in titles] == titles
+
+
+@pytest.mark.parametrize(
+    ("requirement", "good"),
+    [("flask>=3.0", True), ("flask <2,>=1", False), ("flask (>=3)", True), ("no-such-package>=1", False),
+     ("psycopg[binary]!=0.1", True), ("flask", True)],
+)  # fmt: skip
+def test_versions_of_packages(requirement: str, good: bool) -> None:
+    assert (list(checks._package(requirement)) == []) is good
+
+
+@pytest.mark.parametrize(
+    ("uids", "status", "found"),
+    [((), 200, []), ((0,), 200, ["web_root"]), ((), 503, ["web_agent"])],
+)  # fmt: skip
+def test_the_web_app_may_run_as_whoever_reaches_the_agent(uids: tuple[int, ...], status: int, found: list[str]) -> None:
+    """Root and the agent's own user do without being named."""
+
+    class Web(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.send_response(status)
+            self.send_header("Content-Type", "application/octet-stream")
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Web) as server:
+        Thread(target=server.handle_request, daemon=True).start()
+        stated = AgentConfig("/none", "/none/agent.sock", "1", http_port=server.server_port, allowed_uids=uids)
+        findings = checks.check_web(checks.Machine(stated))
+    assert [one.key for one in findings] == found
+    assert all(one.blocking is (one.key == "web_agent") for one in findings)
+
+
+@pytest.mark.parametrize(("service", "missing"), [({"unit": "kea.service"}, True), ({"run": ["/bin/dhcpd"]}, False)])
+def test_a_rule_of_polkit_is_asked_for_by_units_of_services(root: Path, service: dict[str, Any], missing: bool) -> None:
+    stated = ServicesConfig((service_from({"name": "DHCP", **service}),)).to_json()
+    for text in (stated, json.dumps(json.loads(stated), separators=(",", ":"))):
+        found = checks._services(checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text)))
+        assert ("polkit" in [one.key for one in found]) is missing
+
+
+def test_systemd_understands_the_unit(tmp_path: Path) -> None:
+    verify: Callable[..., subprocess.CompletedProcess[str]] = subprocess.run
+    text = unit.render(unit.Site("/x.py", ("/bin/true",))).replace("User=hsmx-cluster", "User=root")
+    (tmp_path / unit.NAME).write_text(text.replace("Group=hsmx-cluster", "Group=root") + machine.PPPOE_TEXT)
+    try:
+        done = verify(["systemd-analyze", "verify", str(tmp_path / unit.NAME)], capture_output=True, text=True)
+    except FileNotFoundError:
+        pytest.skip("there is no systemd-analyze")
+    assert unit.NAME not in done.stderr, done.stderr
+
+
+def _page(name: str) -> str:
+    return (Path(__file__).parents[3] / "docs" / name).read_text()
+
+
+def _bash(text: str, programs: Path) -> str:
+    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=60,
+                          env={"PATH": f"{programs}:/usr/bin:/bin"})  # fmt: skip
+    return done.stdout
+
+
+def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
+    """Its manual had people write the app and the path of ``flask`` into the unit, and nowhere else."""
+    block = _page("upgrading.md").split("## A machine set up for version 0.1\n")[1].split("```")[1].removeprefix("sh\n")
+    (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
+    (tmp_path / "venv").mkdir()
+    for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{does}\n")
+        (tmp_path / name).chmod(0o755)
+    assert _bash(block.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
+
+
+def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
+    waits = [line for line in _page("upgrading.md").splitlines() if line.startswith("until ")]
+    assert waits and set(waits) == {waits[0]}
+    count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
+    assert _bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {waits[0]}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
+    assert _bash(f"flask() {{ return 127; }}; {waits[0]}; echo on", tmp_path) == "on\n"

@@ -1,0 +1,48 @@
+"""A file that is written as a whole."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.linux import file_io
+
+
+def test_it_takes_the_place_of_the_former_one_and_nothing_else_is_left(tmp_path: Path) -> None:
+    path = tmp_path / "settings"
+    file_io.write(path, "former")
+    file_io.write(path, "né".encode("latin-1"), mode=0o640)
+    assert path.read_bytes() == b"n\xe9" and path.stat().st_mode & 0o777 == 0o640
+    assert os.listdir(tmp_path) == ["settings"]
+
+
+def test_a_link_is_replaced_and_not_followed(tmp_path: Path) -> None:
+    path, other = tmp_path / "settings", tmp_path / "other"
+    other.write_text("somebody else's")
+    path.symlink_to(other)
+    file_io.write(path, "ours")
+    assert path.read_text() == "ours" and other.read_text() == "somebody else's"
+
+
+def test_a_full_disk_leaves_the_former_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(_descriptor: int) -> None:
+        raise OSError(28, "No space left on device")
+
+    path = tmp_path / "settings"
+    file_io.write(path, "former")
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(OSError, match="No space"):
+        file_io.write(path, "new")
+    assert path.read_text() == "former" and os.listdir(tmp_path) == ["settings"]
+
+
+def test_file_and_name_are_on_the_disk_in_this_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "settings"
+    synced: list[tuple[str, bool]] = []
+    monkeypatch.setattr(os, "fsync", lambda file: synced.append((os.readlink(f"/proc/self/fd/{file}"), path.exists())))
+    file_io.write(path, "new")
+    (file, renamed), directory = synced
+    assert file.startswith(f"{tmp_path}/.settings.") and not renamed
+    assert directory == (str(tmp_path), True)

@@ -1,0 +1,85 @@
+"""A gateway leaves its cluster: in order, by force, without a disk, or dying amid it."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
+from tests.unit.gateways import ENDS_OF_B, Stop, World, deliver, full_disk, hold_s
+
+
+def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) -> None:
+    key = world.a.store.keys()[0]
+    assert world.b.service.leave() == {"left": True, "peer_informed": True}
+    assert world.b.hot.membership is None and not world.b.service.settings()["formed"]
+    assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
+    assert world.a.store.keys()[0].secret != key.secret and world.a.hot.role == "active"
+    assert not world.a.service.settings()["pending"] and deliver(world.a) == "no other gateway"
+    code = world.a.service.pairing_code()["code"]
+    ends = {
+        "sync": {"port": "sync0", "address": "10.9.0.2/24"},
+        "backup": {"port": "backup0", "address": "10.8.0.2/24"},
+    }
+    world.b.service.join("10.9.0.1", code, ends)
+    assert hold_s(world.b) == 3
+
+
+def test_the_active_hands_over_before_it_leaves(world: World) -> None:
+    assert world.a.service.leave()["peer_informed"]
+    assert world.a.hot.requests == [("failover", {})]
+    assert world.b.hot.role == "active"
+
+
+def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
+    world.cut = True
+    with pytest.raises(PeerUnavailable, match="would not know"):
+        world.b.service.leave()
+    assert world.b.service.settings()["formed"]
+    assert world.b.service.leave(force=True) == {"left": True, "peer_informed": False}
+    assert not world.b.store.keys()
+
+
+def test_an_active_that_cannot_hand_over_stays_unless_forced(world: World) -> None:
+    world.b.hot.role = "standalone"
+    with pytest.raises(RequestRefused, match="cannot take over"):
+        world.a.service.leave()
+    assert world.a.service.settings()["formed"]
+    assert world.a.service.leave(force=True)["left"]
+
+
+@pytest.mark.parametrize("name", ["A", "B"])
+def test_a_leave_that_cannot_be_written_leaves_a_member(world: World, name: str) -> None:
+    gateway, other = world.gateways[name], world.gateways["B" if name == "A" else "A"]
+    with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):
+        gateway.service.leave()
+    assert hold_s(gateway) == hold_s(other) == 3 and gateway.store.keys() == other.store.keys()
+    assert (gateway.hot.role, other.hot.role) == ("passive", "active"), "an active one has handed over first"
+    assert gateway.service.leave()["peer_informed"]
+
+
+@pytest.mark.parametrize("delivered", [True, False])
+@pytest.mark.parametrize("at", [1, 2])
+def test_a_gateway_that_dies_while_it_leaves_is_a_member_or_none(world: World, at: int, delivered: bool) -> None:
+    """Never one of a cluster that has gone on without it: it would serve with the old key and settings."""
+    world.b.service.peer_ports()  # the first request of an agent's run is sent twice
+    world.tap = Stop(at, delivered)
+    with pytest.raises(Stop.Died):
+        world.b.service.leave()
+    world.tap = lambda _to, _path, deliver: deliver()
+    world.restart("B")
+    if at == 1:
+        assert hold_s(world.b) == 3 and world.b.store.keys() == world.a.store.keys()
+        return
+    assert not world.b.service.settings()["formed"] and not world.b.store.keys()
+    code = world.a.service.pairing_code() if delivered else world.a.service.replace()
+    world.b.service.join("10.9.0.1", code["code"], ENDS_OF_B)
+    assert hold_s(world.b) == 3
+
+
+def test_who_has_left_is_a_stranger(world: World) -> None:
+    old_keys = world.b.store.keys()
+    heads = world.b.store.heads()
+    world.b.service.leave()
+    world.b.store.save_heads(heads, old_keys)  # a backup of its disk, put back
+    with pytest.raises(PeerUnavailable):
+        world.b.service.peer_ports()

@@ -1,0 +1,107 @@
+"""What the two agents make of probes, answers and settings that do not arrive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from itertools import cycle
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.peer import path_mtu
+from flask_hsmx_cluster.peer.path_mtu import OverEthernet
+from flask_hsmx_cluster.settings import sync
+from tests.unit.gateways import FakeHot, Gateway, World, deliver
+
+Arriving = dict[str, Iterator[int]]
+
+
+@pytest.fixture
+def arriving(world: World, monkeypatch: pytest.MonkeyPatch) -> Arriving:
+    """The largest probe of each round, by port."""
+    sizes: Arriving = {"sync0": cycle([1500]), "backup0": cycle([9000])}
+    monkeypatch.setattr(FakeHot, "peer_macs", lambda _self: dict.fromkeys(sizes, "02:00:00:00:00:09"))
+    monkeypatch.setattr(OverEthernet, "send", lambda _self, _token: 9000)
+    monkeypatch.setattr(OverEthernet, "listener", lambda self: nullcontext(self.port))
+    monkeypatch.setattr(path_mtu, "largest", lambda port, *_: next(sizes[port]))
+    world.a.hot.path_states = world.b.hot.path_states = {"sync": "up", "backup": "up"}
+    return sizes
+
+
+def alarms(gateway: Gateway) -> dict[str, str]:
+    return {one["key"]: one["text"] for one in gateway.service.status()["alarms"]}
+
+
+def measured(world: World) -> tuple[list[str], str]:
+    """Let A measure; return its alarms and the link that it prefers."""
+    world.a.service.periodic_jobs()[path_mtu.JOB][1]()
+    return list(alarms(world.a)), world.a.service._cluster.best_first(("sync", "backup"), [])[0]
+
+
+def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: World, arriving: Arriving) -> None:
+    assert measured(world) == (["mtu_sync"], "backup")
+    assert "From B to A packets of 1500 bytes arrive, those of 9000 do not." in alarms(world.b)["mtu_sync"]
+    world.cut = True
+    assert measured(world) == (["mtu_sync"], "backup"), "conntrackd is not restarted when the other one dies"
+    world.cut, arriving["sync0"] = False, cycle([9000])
+    assert measured(world) == ([], "sync") and not alarms(world.b)
+
+
+def test_a_black_hole_is_better_than_a_cut_cable(world: World, arriving: Arriving) -> None:
+    world.a.hot.path_states["backup"] = "down"
+    assert measured(world) == (["mtu_sync"], "sync")
+
+
+@pytest.mark.parametrize("rounds", [[0], [4000, 4000, 9000], [1500, 4000]])
+def test_lost_packets_are_no_black_hole(world: World, arriving: Arriving, rounds: list[int]) -> None:
+    arriving["sync0"] = cycle(rounds)
+    assert measured(world) == ([], "sync")
+
+
+def test_an_older_partner_is_not_judged(world: World, arriving: Arriving) -> None:
+    measured(world)
+    del world.b.service._exchange._handlers["probe_mtu"]
+    assert measured(world) == ([], "sync")
+
+
+def test_a_lost_answer_is_given_again_over_another_link_only(world: World) -> None:
+    def twice(_to: str, _path: str, send: Callable[[], bytes]) -> bytes:
+        first = send()
+        assert world.answer_from("10.8.0.2") == first
+        for address in ("10.9.0.2", "10.0.0.77"):
+            with pytest.raises(RequestRefused):
+                world.answer_from(address)
+        return first
+
+    world.b.service.peer_ports()
+    world.tap = twice
+    assert world.b.service.peer_ports()
+
+
+def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    role, snapshot = "unknown", FakeHot.snapshot
+
+    def heard(hot: FakeHot) -> dict[str, Any]:
+        seen = snapshot(hot)
+        assert hot.other and hot.other.membership
+        seen["peer"] |= {"role": role, "revision": hot.other.membership.revision}
+        return seen
+
+    def alarmed() -> list[str]:
+        return [name for name, one in world.gateways.items() if deliver(one) and "settings_undelivered" in alarms(one)]
+
+    monkeypatch.setattr(FakeHot, "snapshot", heard)
+    world.cut = True
+    world.edited("A", boot_hold_s=7)
+    role = "passive"
+    assert alarmed() == [], "not at the first attempt"
+    monkeypatch.setattr(sync, "UNDELIVERED_S", 0)
+    assert alarmed() == ["A", "B"] and not world.a.service.status()["readiness"]["ready"]
+    with pytest.raises(RequestRefused, match="revision 3 have not reached B"):
+        world.a.service.failover()
+    role = "unknown"
+    assert alarmed() == ["B"], "who is away is not expected to have them; who lacks them still does"
+    world.cut = False
+    assert alarmed() == []

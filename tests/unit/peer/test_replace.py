@@ -1,0 +1,294 @@
+"""Replacing a dead gateway: the survivor forgets it, keeps everything else, and shows a code for the new one."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Role, Term
+from flask_hsmx_cluster.errors import ClusterError, PairingFailed, Replaced, RequestRefused
+from flask_hsmx_cluster.heartbeat import topology
+from flask_hsmx_cluster.heartbeat.datagram import EVERY_S, EvictionNotice
+from flask_hsmx_cluster.heartbeat.topology import Membership
+from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.rpc import open_answer
+from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
+
+ENDS_OF_C = {
+    "sync": {"port": "sync0", "address": "10.9.0.3/24"},
+    "backup": {"port": "backup0", "address": "10.8.0.3/24"},
+}
+
+#: Of the agent whose heartbeats are heard.
+RUN = b"this run"
+
+
+def dead(world: World, name: str = "B") -> World:
+    """Let a gateway be dead: no answer, no address."""
+    world.cut = True
+    world.gateways[name].hot.role = "standalone"
+    return world
+
+
+def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
+    dead(world)
+    before = world.a.store.keys()
+    answer = world.a.service.replace()
+    assert answer["replaced"] == "B" and answer["code"] and answer["expires_in_s"] > 0
+    settings = world.a.service.settings()["settings"]
+    assert [node["name"] for node in settings["nodes"]] == ["A"]
+    assert [vip["address"] for vip in settings["virtual_ips"]] == [f"{LAN_ADDRESS}/24"]
+    assert world.a.hot.role == "active" and "replaced" in world.a.event_kinds()
+    assert not set(before) & set(world.a.store.keys())
+    assert world.a.store.peer() is None
+
+
+def test_who_leaves_a_dead_one_or_wants_a_code_is_led_to_replacing_it(world: World) -> None:
+    dead(world)
+    for act in (world.a.service.leave, world.a.service.pairing_code):
+        with pytest.raises(ClusterError) as refused:
+            act()
+        assert "`flask cluster replace`" in refused.value.remedy
+    assert world.a.hot.role == "active"
+
+
+def test_the_new_one_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
+    dead(world)
+    heads, keys = world.b.store.heads(), world.b.store.keys()
+    code = world.a.service.replace()["code"]
+    world.cut = False
+    with pytest.raises(Replaced):
+        world.b.service.peer_ports()  # it is switched on again
+    assert world.a.service.status()["counters"]["peer_refused_retired_key"]
+    world.b.service.leave(force=True)  # stands for another machine, whose disk is empty
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A", "B"]
+    world.b.store.forget_cluster()
+    world.b.store.save_heads(heads, keys)  # a backup of the dead one's disk, put back
+    with pytest.raises(Replaced):
+        world.b.service.peer_ports()
+
+
+def test_a_stranger_does_not_get_in_without_the_code(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.b.service.leave(force=True)
+    with pytest.raises(PairingFailed):
+        world.b.service.join("10.9.0.1", "7KQM-2XWP-9RTC-4HVN", ENDS_OF_B)
+
+
+def test_refused_while_its_agent_answers(world: World) -> None:
+    with pytest.raises(RequestRefused, match="B is not dead: its agent answers"):
+        world.a.service.replace()
+    assert len(world.a.service.settings()["settings"]["nodes"]) == 2
+
+
+def test_refused_while_it_is_heard(world: World) -> None:
+    dead(world)
+    world.a.hot.path_states = {"sync": "down", "backup": "up"}
+    with pytest.raises(RequestRefused, match="it is heard on backup"):
+        world.a.service.replace()
+
+
+def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
+    world.cut = True  # the cables are cut, the other one serves
+    world.a.hot.role, world.b.hot.role = "passive", "active"
+    with pytest.raises(RequestRefused, match=f"something else answers at {LAN_ADDRESS}"):
+        world.a.service.replace()
+    assert world.a.store.peer() is not None
+
+
+def test_nobody_to_replace(world: World) -> None:
+    world.b.service.leave()
+    with pytest.raises(RequestRefused, match="no other gateway"):
+        world.a.service.replace()
+
+
+def test_if_the_kernel_refuses_nothing_is_forgotten(world: World) -> None:
+    dead(world)
+    keys = world.a.store.keys()
+    world.a.hot.refuse = "The kernel says no."
+    with pytest.raises(Exception, match="kernel"):
+        world.a.service.replace()
+    assert world.a.store.keys() == keys and len(world.a.service.settings()["settings"]["nodes"]) == 2
+
+
+# -- the dead one is switched on again ----------------------------------------------------------------------------
+
+
+def job(gateway: Gateway, name: str = "deliver settings") -> str | None:
+    return gateway.service.periodic_jobs()[name][1]()
+
+
+def alarms(gateway: Gateway) -> list[str]:
+    return [alarm["key"] for alarm in gateway.service.status()["alarms"]]
+
+
+def replaced(world: World) -> World:
+    """B was dead, and is on again; a new gateway C has taken its place."""
+    dead(world)
+    code = world.a.service.replace()["code"]
+    world.cut = False
+    c = world.start("C")
+    world.a.hot.other, c.hot.other = c.hot, world.a.hot
+    c.service.join("10.9.0.1", code, ENDS_OF_C)
+    world.b.hot.role = "passive"
+    return world
+
+
+@pytest.mark.parametrize("role", ["passive", "active"])
+def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str) -> None:
+    dead(world)
+    code = world.a.service.replace()["code"]
+    world.cut, world.b.hot.role = False, role
+    assert "replaced" in str(job(world.b))
+    for _ in range(2):
+        assert world.b.hot.membership is None and world.b.hot.role == "standalone"
+        assert "replaced" in str(job(world.b, "put settings in force")) and "replaced" in str(job(world.b))
+        assert world.b.hot.membership is None and alarms(world.b) == ["replaced"]
+        found = world.b.service.status()
+        assert found["node"]["phase"] == "out_of_force" and "was replaced" in found["node"]["why"]
+        assert world.b.event_kinds().count("was_replaced") == 1
+        world.cut = True
+        world.b.hot.role = "standalone"
+        world.restart("B")  # it remembers, and need not ask
+    assert world.a.hot.role == "active" and alarms(world.a) == []
+    assert world.b.service.leave()["left"], "there is nobody to be told"
+    world.cut = False
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert alarms(world.b) == [] and world.b.hot.role == "passive"
+
+
+def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: World) -> None:
+    """One that reaches nobody but the new gateway cannot ask: it does not know it."""
+    c = replaced(world).gateways["C"]
+    heartbeat = heartbeat_of(world.b)
+    for member in (world.a, c):
+        told = dismissal_of(member)
+        answer = told.answer(heartbeat, "lan0", 100.0)
+        assert answer and dismissal_of(world.b).heard(answer, RUN)
+        assert not told.answer(heartbeat, "lan0", 100.0 + EVERY_S - 0.01)
+        assert told.answer(heartbeat, "sync", 100.0) and told.answer(heartbeat, "lan0", 100.0 + EVERY_S)
+        assert not dismissal_of(world.b).heard(answer, b"later on"), "a recording, after a restart"
+        assert not any(dismissal_of(one).heard(answer, RUN) for one in (world.a, c)), "their key is newer"
+        assert not any(dismissal_of(world.b).heard(one, RUN) for one in damaged(answer))
+    assert not any(dismissal_of(c).answer(one, "lan0", 200.0) for one in damaged(heartbeat))
+    world.b.service.step_aside()
+    world.b.service.step_aside()
+    assert world.b.hot.role == "standalone" and alarms(world.b) == ["replaced"]
+    assert world.b.event_kinds().count("was_replaced") == 1
+
+
+def test_members_do_not_dismiss_each_other(world: World) -> None:
+    c = replaced(world).gateways["C"]
+    for one, other in ((world.a, c), (c, world.a)):
+        assert dismissal_of(one).answer(heartbeat_of(other), "lan0", 100.0) is None
+
+
+def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
+    """The survivor's disk was put back to before the replacement: one of the two has to serve."""
+    heads, keys = world.a.store.heads(), world.a.store.keys()
+    assert heads is not None
+    dead(world)
+    world.a.service.replace()
+    world.cut, world.b.hot.role = False, "passive"
+    world.b.service.step_aside()
+    world.a.store.forget_cluster()
+    world.a.store.save_heads(heads, keys)
+    world.restart("A").hot.role = "active"
+    assert "absent" in str(job(world.a)) and world.a.hot.role == "active" and "replaced" not in alarms(world.a)
+
+
+def membership_of(gateway: Gateway) -> Membership:
+    membership = gateway.hot.membership
+    assert membership is not None
+    return membership
+
+
+def dismissal_of(gateway: Gateway) -> EvictionNotice:
+    return topology.dismissal_for(membership_of(gateway))
+
+
+def heartbeat_of(gateway: Gateway) -> bytes:
+    codec = topology.codec_for(membership_of(gateway), RUN)
+    return codec.encode(Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, gateway.store.node_id)), 16, 100.0)
+
+
+def damaged(data: bytes) -> list[bytes]:
+    """Return it with one byte changed, for each of them, and cut short."""
+    changed = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in range(len(data))]
+    return [*changed, *(data[:length] for length in range(len(data)))]
+
+
+def test_a_retired_key_carries_nothing_out_and_is_told_nothing_else(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    answers: list[dict[str, Any]] = []
+
+    def opened(*arguments: Any) -> bytes:
+        answers.append(json.loads(open_answer(*arguments)))
+        return json.dumps(answers[-1]).encode()
+
+    monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", opened)
+    before, requests = world.a.store.heads(), list(world.a.hot.requests)
+    for address in ("10.9.0.2", "192.0.2.9"):
+        world.tap = lambda _to, _path, _deliver, address=address: world.answer_from(address)
+        for ask in (world.b.service.failover, world.b.service.peer_ports):
+            with pytest.raises(Replaced, match="was replaced"):
+                ask()
+    assert answers == [{"ok": False, "error": Replaced().as_dict()}] * 4
+    assert world.a.store.heads() == before and world.a.hot.requests == requests and world.a.store.peer() is None
+
+
+def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut, world.b.hot.role = False, "active"
+    assert world.b.service.leave()["left"] and world.b.hot.role == "standalone"
+    assert not world.b.hot.requests, "there is nobody to hand over to"
+
+
+def test_a_full_disk_keeps_no_replaced_gateway_in_force(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut, world.b.hot.role = False, "active"
+    with full_disk(world.b.store):
+        job(world.b)
+        assert world.b.hot.role == "standalone" and alarms(world.b) == ["replaced"]
+
+
+def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.a.hot.blind = world.b.hot.blind = True  # the guests' network is out
+    with pytest.raises(RequestRefused, match="A is not dead: its agent answers"):
+        world.b.service.replace()
+
+
+def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is told of no retired keys then."""
+    propose = Creator._propose
+
+    def earlier(self: Creator, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        answer = propose(self, joiner, arguments)
+        del answer["retired_keys"]
+        return answer
+
+    monkeypatch.setattr(Creator, "_propose", earlier)
+    c = replaced(world).gateways["C"]
+    assert c.hot.role == "passive" and c.store.keys() == world.a.store.keys() and not c.store.retired_keys()
+
+
+def test_no_key_has_the_number_of_a_retired_one(world: World) -> None:
+    replaced(world)
+    dead(world, "C")
+    world.a.service.replace()
+    keys = [*world.a.store.keys(), *world.a.store.retired_keys()]
+    assert [key.key_id for key in keys] == [3, 2, 1]

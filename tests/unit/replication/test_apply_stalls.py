@@ -1,0 +1,18 @@
+"""When a stream whose worker fails is replaced from a snapshot."""
+
+from flask_hsmx_cluster.replication.subscriptions import ApplyStalls, Stream
+
+
+def stream(position: int, errors: int) -> list[Stream]:
+    return [Stream("main", True, None, f"0/{position}", "0/0", errors, errors)]
+
+
+def test_errors_of_a_stream_that_moves_on_do_not_count() -> None:
+    stalls = ApplyStalls()
+    assert not any(stalls.look(stream(second, 5 * second), second) for second in range(9))
+
+
+def test_attempts_at_one_position_become_rarer() -> None:
+    stalls = ApplyStalls()
+    attempts = [second for second in range(500) if stalls.look(stream(1, 5 * second), second) and stalls.take(second)]
+    assert attempts == [1, 61, 181, 421]

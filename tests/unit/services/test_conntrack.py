@@ -1,0 +1,444 @@
+"""Connection tracking as a participant: what conntrackd is told, and in which states it is shown."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import count, pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.linux import nftables
+from flask_hsmx_cluster.linux.nftables import checked_address
+from flask_hsmx_cluster.services import conntrack
+from flask_hsmx_cluster.services.conntrack import ConnectionTracking
+from flask_hsmx_cluster.services.conntrackd_config import ConntrackConfig, configuration, entries, holding
+from flask_hsmx_cluster.services.conntrackd_config import packet_rules as rules
+from tests.waiting import STARVED, within
+
+LINKS = [
+    {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"},
+    {"port": "backup0.7", "own": "fd00:98::1", "peer": "fd00:98::2"},
+]
+OWN = [checked_address(each) for each in ("10.0.0.1", "10.99.0.1", "fd00::1")]
+#: What ``conntrackd -s`` of version 1.4.7 prints.
+STATISTICS = """\
+cache internal:
+current active connections:\t          17
+connections created:\t\t          19\tfailed:\t           0
+
+cache external:
+current active connections:\t           4
+connections created:\t\t           4\tfailed:\t           0
+
+traffic processed:
+\t                   0 Bytes                         0 Pckts
+"""
+
+
+def setup(where: Path, **changes: Any) -> dict[str, Any]:
+    return {"program": "/usr/sbin/conntrackd", "directory": str(where), "links": LINKS, "shared": ["10.0.0.100"],
+            "lease_s": 2.0, **changes}  # fmt: skip
+
+
+# -- text ---------------------------------------------------------------------------------------------------------
+
+
+def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() -> None:
+    text = configuration(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN, 262144)
+    channels = re.findall(r"UDP( Default)? \{\n(.*?)\n\t\}", text, re.DOTALL)
+    assert [default for default, _ in channels] == [" Default", ""]
+    first, second = ([line.strip() for line in lines.splitlines()] for _, lines in channels)
+    assert first[:4] == [
+        "IPv4_address 10.99.0.1", "IPv4_Destination_Address 10.99.0.2", "Port 3780", "Interface sync0",
+    ]  # fmt: skip
+    assert second[:4] == [
+        "IPv6_address fd00:98::1", "IPv6_Destination_Address fd00:98::2", "Port 3780", "Interface backup0.7",
+    ]  # fmt: skip
+    assert "Mode FTFW" in text and "Path /state/c/control" in text and "LockFile /state/c/lock" in text
+
+
+def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
+    text = configuration(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN, 262144)
+    ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
+    assert ignored
+    assert {line.strip() for line in ignored[1].splitlines()} == {
+        "IPv4_address 127.0.0.1", "IPv6_address ::1", "IPv4_address 10.0.0.1", "IPv4_address 10.99.0.1",
+        "IPv6_address fd00::1", "IPv4_address 10.0.0.100",
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"links": [{**LINKS[0], "port": hostile}]}
+        for hostile in ("", "sync0 }", "sync0\nSyslog on", 'a"b', "-x", "a" * 16, "sÿnc", None, 7)
+    ]
+    + [
+        {"links": [{**LINKS[0], end: hostile}]}
+        for end in ("own", "peer")
+        for hostile in ("", "10.99.0.1 }", "10.99.0.1/24", "::1%eth0 {", "host", 1, None)
+    ]
+    + [
+        {"links": []}, {"links": [{**LINKS[0], "peer": "fd00::2"}]}, {"shared": ["10.0.0.100\n}"]},
+        {"directory": "/state dir"}, {"directory": "/state\n}"}, {"directory": "state"}, {"directory": "/" + "d" * 100},
+        {"program": "/bin/conntrackd -x"}, {"program": "conntrackd"},
+    ],
+)  # fmt: skip
+def test_nothing_else_can_be_written_into_it(changes: dict[str, Any]) -> None:
+    with pytest.raises(ClusterError):
+        ConntrackConfig.parsed(setup(Path("/state/c"), **changes))
+
+
+def test_conntrackds_port_is_open_to_the_other_gateway_on_its_cable_only() -> None:
+    lines = [line.strip() for line in rules(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN).splitlines()]
+    at = lines.index("udp dport 3780 fib daddr type local drop")
+    assert lines[at - 2 : at] == [
+        'iifname "sync0" ip saddr 10.99.0.2 ip daddr 10.99.0.1 udp dport 3780 accept',
+        'iifname "backup0.7" ip6 saddr fd00:98::2 ip6 daddr fd00:98::1 udp dport 3780 accept',
+    ]
+
+
+def test_packets_are_not_held_back_for_ever() -> None:
+    assert "timeout 15s" in holding(True)
+    assert holding(False) == "flush set inet hsmx_conntrack held\n"
+
+
+def test_the_connections_are_counted() -> None:
+    assert entries(STATISTICS) == {"own": 17, "peer": 4}
+    assert entries("") == {}
+
+
+# -- states ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What nft is told; nothing of this machine is touched."""
+    lines: list[str] = []
+    run = nftables.run
+
+    def recorded(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+        if argv[0] == "ip":
+            return "[]"
+        if argv[0] == "nft":
+            lines.append(stdin)
+            return ""
+        return run(*argv, stdin=stdin, timeout_s=STARVED * timeout_s)
+
+    monkeypatch.setattr(nftables, "run", recorded)
+    monkeypatch.setattr(conntrack, "probe", lambda _links: None)
+    return lines
+
+
+@pytest.fixture
+def tracking(told: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
+    """A participant whose time limits do not run out on a starved machine."""
+    for limit in ("_READY_S", "_HELD_MOST_S", "_COMMIT_WAITED_S"):
+        monkeypatch.setattr(conntrack, limit, 600.0)
+    participant = ConnectionTracking()
+    yield participant
+    participant.configure({})
+
+
+def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 60') -> str:
+    """Make a program that is called as conntrackd is, and writes down its commands.
+
+    A commit lasts while there is a file ``slow``. A command fails while there is a file such as ``fails-c``.
+    """
+    program = directory / "conntrackd"
+    program.write_text(
+        f"#!/bin/sh\n"
+        f"if [ $# = 2 ]; then {daemon}; fi\n"
+        f'shift 2; while [ "$1" = -c ] && [ -e {directory}/slow ]; do sleep 0.01; done\n'
+        f'[ -e "{directory}/fails$1" ] && exit 1\n'
+        f'printf "%s\\n" "$*" >>{directory}/asked\n'
+        f'[ "$1" = -s ] && cat {directory}/statistics$2; exit 0\n'
+    )
+    program.chmod(0o755)
+    (directory / "statistics").write_text(STATISTICS)
+    return str(program)
+
+
+def asked(directory: Path) -> list[str]:
+    """Return the commands since the last call. Their file is only read: a command may be adding to it."""
+    path, mark = directory / "asked", directory / "asked before"
+    lines = path.read_text().split("\n")[:-1] if path.exists() else []
+    before = int(mark.read_text()) if mark.exists() else 0
+    mark.write_text(str(len(lines)))
+    return lines[before:]
+
+
+def ticked(tracking: ConnectionTracking, done: Callable[[], bool], from_s: float = 0.0) -> float:
+    """Tick at a pace of half a second by the participant's clock until something is so; return the time there."""
+    now_s = count(from_s, 0.5)
+
+    def tick_until_done() -> bool:
+        tracking.tick(next(now_s))
+        return done()
+
+    assert done() or within(10, tick_until_done)
+    return next(now_s)
+
+
+def running(tracking: ConnectionTracking) -> bool:
+    return tracking.status()["state"] == "running"
+
+
+def test_it_is_led_through_both_roles(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.after_passive()
+    ticked(tracking, lambda: running(tracking))
+    assert asked(tmp_path)[:2] == ["-t", "-n"] and told[-1] == holding(True)
+    assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
+    assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
+    tracking.tick(1000)
+    assert tracking.status()["entries"] == {"own": 17, "peer": 4} and not tracking.status()["active"]
+    asked(tmp_path)
+
+    tracking.before_active()
+    tracking.after_active()
+    assert asked(tmp_path) == ["-c", "-f", "-R", "-B"] and told[-1] == holding(False)
+    shown = tracking.status()
+    assert shown["last_commit"]["took_ms"] > 0 and shown["last_commit"]["entries"] == 4 and shown["active"]
+
+    tracking.before_passive()
+    assert asked(tmp_path) == ["-f internal"]
+    tracking.after_passive()
+    assert asked(tmp_path) == ["-t", "-n"] and told[-1] == holding(True)
+
+
+def test_a_look_amid_a_commit_lets_nothing_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    ticked(tracking, lambda: running(tracking))
+    (tmp_path / "slow").touch()
+    told.clear()
+    tracking.before_active()
+    tracking.tick(1000)
+    assert told == []
+    (tmp_path / "slow").unlink()
+    tracking.after_active()
+    assert told == [holding(False)]
+
+
+def test_what_comes_behind_does_not_wait_for_a_long_commit(
+    tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Services do; the other gateway is told of all once everything is committed."""
+    monkeypatch.setattr(conntrack, "_COMMIT_WAITED_S", 0.01)
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    now_s = ticked(tracking, lambda: running(tracking))
+    (tmp_path / "slow").touch()
+    asked(tmp_path)
+    tracking.before_active()
+    tracking.after_active()
+    tracking.tick(now_s)
+    assert asked(tmp_path) == []
+    (tmp_path / "slow").unlink()
+    found: list[str] = []
+    ticked(tracking, lambda: bool(found.extend(asked(tmp_path)) or "-B" in found), now_s)
+    assert found[:4] == ["-c", "-f", "-R", "-B"]
+
+
+def test_a_new_address_of_its_own_is_held_back_no_longer(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.after_passive()
+    ticked(tracking, lambda: running(tracking))
+    monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
+    tracking.tick(1000)
+    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in told) and told[-1] == holding(True)
+    told.clear()
+    tracking.tick(2000)
+    assert told == [holding(True)]
+
+
+def test_after_a_failed_hand_over_nothing_is_committed(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    ticked(tracking, lambda: running(tracking))
+    tracking.before_active()
+    tracking.after_active()
+    tracking.before_passive()
+    asked(tmp_path)
+    tracking.before_active()
+    tracking.after_active()
+    assert asked(tmp_path) == ["-f", "-R", "-B"]
+
+
+def test_flushed_packet_rules_come_back(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    ticked(tracking, lambda: running(tracking))
+    recorded, lost = nftables.run, [True]
+
+    def flushed(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+        if argv[0] == "nft" and stdin == holding(True) and lost:
+            raise ClusterError("no such table")
+        if "chain unknown_connections" in stdin:
+            lost.clear()
+        return recorded(*argv, stdin=stdin, timeout_s=timeout_s)
+
+    monkeypatch.setattr(nftables, "run", flushed)
+    tracking.tick(2000)
+    assert not lost and told[-1] == holding(True)
+    assert running(tracking) and not tracking.status()["problem"]
+
+
+def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The kernel does that for packet rules, without any right of the agent's to load modules."""
+    maximum = tmp_path / "nf_conntrack_max"
+    monkeypatch.setattr(conntrack, "_MAXIMUM", maximum)
+    recorded = nftables.run
+
+    def loading(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+        if "ct state" in stdin:
+            maximum.write_text("65536\n")
+        return recorded(*argv, stdin=stdin, timeout_s=timeout_s)
+
+    monkeypatch.setattr(nftables, "run", loading)
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    ticked(tracking, lambda: running(tracking))
+    assert "HashLimit 131072" in (tmp_path / "c" / "conntrackd.conf").read_text()
+
+
+def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:  # fmt: skip
+    caplog.set_level("INFO")
+    monkeypatch.setattr(conntrack, "_MAXIMUM", tmp_path / "nf_conntrack_max")
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    for now_s in range(0, 1000, 10):
+        tracking.tick(now_s)
+    tracking.configure({})
+    assert told[-1] == "table inet hsmx_conntrack { }\ndelete table inet hsmx_conntrack\n", "nothing is left behind"
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    for now_s in range(1000, 2000, 10):
+        tracking.tick(now_s)
+    (alarm,) = tracking.status()["alarms"]
+    assert "the kernel does not track connections" in alarm["text"] and "modprobe nf_conntrack" in alarm["remedy"]
+    assert caplog.messages == ["conntrackd does not run: the kernel does not track connections"]
+
+
+def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+) -> None:
+    line = "[Thu Dec 24 19:21:07 2026] (pid=$$) [ERROR] no such kernel"
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path, f'echo "{line}"; exit 1')))
+    began = []
+    for now_s in range(25):
+        tracking.tick(now_s)
+        if tracking._process is not None:
+            began.append(now_s)
+            tracking._process.wait(10 * STARVED)  # the next tick notices it
+    assert [later - earlier - 1 for earlier, later in pairwise(began)] == [1, 2, 4, 8]
+    shown = tracking.status()
+    assert shown["state"] == "down" and shown["problem"] == "no such kernel"
+    assert [alarm["key"] for alarm in shown["alarms"]] == ["conntrack"]
+
+
+def test_a_silent_agent_ends_what_is_told_at_once_and_it_comes_back(
+    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    now_s = ticked(tracking, lambda: running(tracking))
+    tracking.before_active()
+    tracking.after_active()
+    tracking.stop_now()
+    tracking.after_passive()
+    assert tracking._process is not None
+    tracking._process.wait(10 * STARVED)
+    for later_s in (0.5, 1.0, 2.4):
+        tracking.tick(now_s + later_s)
+        assert tracking._process is None, "with its address the kernel ends connections: nobody must hear of that"
+    ticked(tracking, lambda: running(tracking), now_s + 2.5)
+    assert not tracking.status()["alarms"]
+
+
+def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    ticked(tracking, lambda: running(tracking))
+    (tmp_path / "fails-c").touch()
+    told.clear()
+    tracking.before_active()
+    tracking.after_active()
+    assert told == [holding(False)]
+    assert tracking.status()["last_commit"] is None
+
+
+# -- what arrives ---------------------------------------------------------------------------------------------------
+
+#: What ``conntrackd -s link`` prints of each link.
+LINK = """\
+UDP traffic device={} status=RUNNING role={}:
+                  64 Bytes sent {:20} Bytes recv
+                   4 Pckts sent {:20} Pckts recv
+                   0 Error send                    0 Error recv
+
+"""
+Look = Callable[[int, int], tuple[bool, list[str]]]
+
+
+@pytest.fixture
+def look(tmp_path: Path, tracking: ConnectionTracking) -> Look:
+    """Lets it look after so many messages on the sync link and probes on the backup link, counted from the start."""
+    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    now_s = count(ticked(tracking, lambda: running(tracking)), 5)
+
+    def after(messages: int, probes: int) -> tuple[bool, list[str]]:
+        text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)
+        (tmp_path / "statisticslink").write_text(text)
+        tracking.tick(next(now_s))
+        return tracking.status()["hears"], tracking.status()["silent"]
+
+    return after
+
+
+def test_a_late_probe_is_no_silence_but_a_missing_one_is(look: Look) -> None:
+    assert look(5, 1) == look(10, 1) == look(15, 3) == look(20, 3) == (True, [])
+    assert look(25, 3) == (True, ["backup0.7"])
+
+
+def test_a_silence_keeps_the_known_connections_and_all_are_asked_for_after_it(
+    tmp_path: Path, tracking: ConnectionTracking, look: Look
+) -> None:
+    process = tracking._process
+    for probes in (1, 2, 2):  # the other gateway went just after a probe
+        look(5, probes)
+    assert look(5, 2) == (False, ["sync0", "backup0.7"]) and tracking._process is process
+    asked(tmp_path)
+    assert look(6, 3) == (True, []) and "-n" in asked(tmp_path)
+
+
+def test_it_changes_to_the_link_on_which_probes_arrive(tmp_path: Path, look: Look) -> None:
+    for probes in (1, 2, 3):
+        look(5, probes)
+    assert "UDP Default {\n\t\tIPv6_address fd00:98::1" in (tmp_path / "c" / "conntrackd.conf").read_text()
+
+
+def test_one_that_does_not_answer_is_started_again(tmp_path: Path, tracking: ConnectionTracking, look: Look) -> None:
+    process = tracking._process
+    (tmp_path / "fails-s").touch()
+    with pytest.raises(ClusterError, match="conntrackd does not answer"):
+        look(5, 1)
+    (tmp_path / "fails-s").unlink()
+    ticked(tracking, lambda: tracking._process is not process and running(tracking), 5000)
+
+
+def test_a_kernel_that_reports_no_connections_is_an_alarm(
+    tmp_path: Path, tracking: ConnectionTracking, look: Look, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(conntrack, "_EVENTS", tmp_path / "events")
+    for value, keys in (("0\n", ["conntrack_events"]), ("2\n", [])):
+        (tmp_path / "events").write_text(value)
+        look(5, 1)
+        assert [alarm["key"] for alarm in tracking.status()["alarms"]] == keys

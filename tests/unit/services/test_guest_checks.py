@@ -1,0 +1,167 @@
+"""Guest checks: how they are stated, and when their findings move the role. And kernel state that is refreshed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.services import guest_checks, guest_monitor
+from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, guest_check_from, service_from
+from flask_hsmx_cluster.services.guest_checks import NotServed
+from flask_hsmx_cluster.services.managed_services import FirmwareServices
+
+CHECKS = (
+    GuestCheck("portal", "lan0", name="portal", runs_on="both"), GuestCheck("dhcp", "lan0", name="dhcp"),
+    GuestCheck("uplink", "lan0", "192.0.2.1:443", name="uplink"),
+)  # fmt: skip
+
+
+class Gateway:
+    """The real judgement, on findings that the test makes up. It is its own cluster, fast half and exchange."""
+
+    def __init__(self, pair: Pair) -> None:
+        self.pair, self.hot = pair, self
+        self.config = SimpleNamespace(services=ServicesConfig(guest_checks=CHECKS).to_json())
+        self.broken: set[str] = set()
+        self.closed: set[str] = set()  # to those who come through the wire
+        self.watch = guest_monitor.GuestMonitor(self, self, self.rows)  # type: ignore[arg-type]
+
+    def rows(self) -> list[dict[str, Any]]:
+        def finding(name: str, bad: set[str]) -> dict[str, Any]:
+            return {"state": "bad" if name in bad else "good", "problem": "No." if name in bad else "",
+                    "upstream": name == "uplink"}  # fmt: skip
+
+        active = self.pair.active
+        missed = active.broken | (set() if self is active else active.closed)
+        return [{"name": one.name, "active": self is active, "served": finding(one.name, missed),
+                 "standby": finding(one.name, self.broken & {"portal"})} for one in CHECKS]  # fmt: skip
+
+    def handle(self, _verb: str, handler: Any) -> None:
+        self.answer = handler
+
+    def ask(self, _verb: str, timeout_s: float, **told: Any) -> Any:
+        return self.pair.passive.answer("", told)
+
+    def snapshot(self) -> dict[str, Any]:
+        return {"peer": {"role": "passive"}}
+
+    def report_health(self, _cause: object, bad: bool) -> None:
+        if bad and self is (pair := self.pair).active:
+            pair.active, pair.passive, pair.moves = pair.passive, self, pair.moves + 1
+
+
+class Pair:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now, self.moves = 0.0, 0
+        monkeypatch.setattr(guest_monitor, "boot_time_s", lambda: self.now)
+        self.active, self.passive = Gateway(self), Gateway(self)
+
+    def moves_after(self, seconds: int) -> int:
+        for _ in range(seconds):
+            self.now += 1
+            for gateway in (self.active, self.passive):
+                gateway.watch.look()
+        return self.moves
+
+
+@pytest.fixture
+def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
+    return Pair(monkeypatch)
+
+
+@pytest.mark.parametrize(("here", "there", "moves", "said"), [
+    ("portal", "", 1, ""), ("dhcp", "", 1, ""), ("", "portal", 0, ""),
+    ("portal", "portal", 0, "either"), ("uplink", "uplink", 0, "upstream"), ("dhcp", "dhcp", 1, "too"),
+    ("dhcp", "portal", 0, "fails the check portal"), ("dhcp portal", "portal", 1, "either"),
+    ("portal", "dhcp", 1, "fails the check portal"),
+])  # fmt: skip
+def test_the_role_moves_only_where_that_may_help(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
+    pair.active.broken, pair.passive.broken = set(here.split()), set(there.split())
+    assert pair.moves_after(2000) == moves
+    assert [said in one.remedy for one in pair.active.watch.alarms()] == [True] * bool(said)
+
+
+def test_a_common_fault_may_come_and_go_on_one_gateway_first(pair: Pair) -> None:
+    for gateway in (pair.active, pair.passive, pair.passive, pair.active):
+        gateway.broken ^= {"portal"}
+        assert pair.moves_after(10) == 0
+
+
+def test_what_the_passive_gateway_missed_while_the_agent_restarted_is_no_alarm(pair: Pair) -> None:
+    pair.active.closed = {"dhcp"}
+    assert pair.moves_after(9) == 0 and not list(pair.active.watch.alarms())
+
+
+def test_two_different_faults_are_not_traded_to_and_fro(pair: Pair) -> None:
+    pair.active.closed, pair.passive.broken = {"portal"}, {"dhcp"}
+    assert pair.moves_after(2000) == 1
+
+
+def test_what_only_the_passive_gateway_sees_counts(pair: Pair) -> None:
+    pair.active.closed = pair.passive.closed = {"portal"}
+    assert pair.moves_after(2000) == 1
+
+
+@pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5)])
+def test_a_gateway_gets_another_try(pair: Pair, check: str, after_s: int) -> None:
+    for moves in (1, 2):
+        pair.active.broken = {check}
+        assert pair.moves_after(60) == moves
+        pair.passive.broken = set()
+        pair.moves_after(after_s)
+
+
+def test_an_older_partner_is_no_alarm_and_is_not_given_the_role(pair: Pair) -> None:
+    def older(*_: object) -> None:
+        raise RequestRefused("The other gateway does not understand the request.")
+
+    pair.passive.answer = older
+    assert pair.moves_after(60) == 0 and not list(pair.active.watch.alarms())
+    pair.active.broken = {"dhcp"}
+    assert pair.moves_after(60) == 0 and len(list(pair.active.watch.alarms())) == 1
+
+
+def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
+    def failing() -> None:
+        raise NotServed("No.")
+
+    for since, last in ((float("-inf"), "bad"), (float("inf"), "doubtful")):
+        finding, states = guest_checks.Finding(since=since), []
+        for probe in (failing, failing, lambda: None, failing, failing, failing):
+            finding.take(probe)
+            states.append(finding.state)
+        assert states == ["doubtful", "doubtful", "good", "doubtful", "doubtful", last]
+
+
+@pytest.mark.parametrize(("told", "words"), [
+    ({}, "kind is missing"), ({"kind": ["dns"]}, "kind must not"), ({"kind": "dhcp", "port": 67}, "network port"),
+    ({"kind": "dhcp", "runs_on": "both"}, "runs_on"), ({"kind": "dhcp", "ipv6": True}, "DHCPv6"),
+    *(({"kind": "portal", "ask": ask}, "ask") for ask in ("http://a/", "/a b", ":0/", "/\r\n", None)),
+    *(({"kind": "dns", "ask": ask}, "ask") for ask in ("", "a..b", "ü.example", "a" * 64)),
+    *(({"kind": "uplink", "ask": ask}, "ask") for ask in (" ", "a.example:80", "192.0.2.1", "[2001:db8::1]:80")),
+])  # fmt: skip
+def test_what_cannot_work_is_refused_by_its_field(told: dict[str, Any], words: str) -> None:
+    with pytest.raises(ConfigError, match=words):
+        guest_check_from({"port": "lan0", **told})
+
+
+def test_kernel_state_is_refreshed_before_the_addresses_until_that_works_and_is_never_removed(tmp_path: Path) -> None:
+    table, services = tmp_path / "table", FirmwareServices()
+    stated = {"name": "set", "start": ["/bin/true"], "status": ["/bin/true"], "stop": ["/bin/rm", "-r", str(table)],
+              "refresh": ["/usr/bin/touch", str(table / "guests")], "limit_s": 60}  # fmt: skip
+    with pytest.raises(ConfigError, match="both"):
+        service_from(stated)
+    services.configure({"owner": str(tmp_path), "services": [{**stated, "runs_on": "both"}]})
+    services.before_active()
+    assert "could not be refreshed" in services.status()["alarms"][0]["text"]
+    table.mkdir()
+    services.tick(float("inf"))
+    assert not services.status()["alarms"]
+    (table / "guests").unlink()
+    for step in (services.before_active, services.before_passive, services.stop_now, services.after_passive):
+        step()
+        assert (table / "guests").exists()

@@ -1,0 +1,150 @@
+"""Addresses, lists and times as people write them: the right value, or a refusal with line and cause."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+
+import pytest
+
+from flask_hsmx_cluster.errors import ChecksFailed, RequestRefused
+from flask_hsmx_cluster.interfaces import edit as interfaces_edit
+from flask_hsmx_cluster.networks import alias_import
+from flask_hsmx_cluster.networks import edit as networks_edit
+from flask_hsmx_cluster.settings import fields, parsing
+
+PORTS = {"lan0", "back0"}
+
+
+def read(text: str) -> str:
+    return "|".join(" ".join(row.values()).strip() for row in alias_import.read(text, "lan0", PORTS).rows)
+
+
+CLEAR = {
+    "10.0.0.7/24 lan0": [
+        "10.0.0.7 255.255.255.0", "10.0.0.7/255.255.255.0", "10.0.0.7 /24", "10.0.0.7 / 24", "10.0.0.7/24;",
+        "\ufeff10.0.0.7\u00a0/24\u200b", "10.0.0.7 NETMASK 0xFFFFFF00", "10.0.0.7 (255.255.255.0)",
+        "10.0.0.7/24 255.255.255.0", "IP addresses\n10.0.0.7/24", "```csv\n10.0.0.7/24\n```",
+        "10.0.0.7 CIDR 24", "10.0.0.7 prefix length 24", "10.0.0.7 subnet 255.255.255.0",
+        "Aliases in 10.0.0.0/24\nAlias IP;Note\n10.0.0.7/24;", "IP/Netmask\n10.0.0.7/24",
+        "IP Subnet mask\n10.0.0.7 255.255.255.0",
+    ],
+    "10.0.0.7/24 back0 mail, old": [
+        "10.0.0.7/24 @back0 mail, old", "10.0.0.7 @ BACK0 /24 mail, old", "10.0.0.7/24\t@back0 mail, old",
+        "10.0.0.7\t255.255.255.0\tback0\tmail, old", "10.0.0.7;mail, old;back0;255.255.255.0",
+        '"10.0.0.7/24","back0","mail, old"', "alias    10.0.0.7/24   back0    mail, old",
+        'sep=,\rAliases,,\r,,\rNOTE ,Interface,Prefix,IP Address\r"mail,\nold", back0,24.0,10.0.0.7,\r,,',
+        "#;IPv4;Subnet mask;Port;Name;Comment\n1;10.0.0.7;255.255.255.0;back0;mail, old;checked",
+        "| IP | port | note |\n| --- | --- | --- |\n| 10.0.0.7/24 | back0 | mail, old |",
+    ],
+    "10.0.0.7/24 lan0|10.0.0.8/24 lan0": [
+        "10.0.0.7-8/24", "10.0.0.7/24 – 10.0.0.8/24", "10.0.0.7..8 255.255.255.0", "10.0.0.7 to 10.0.0.8 /24",
+        "10.0.0.7 to 8 /24", "10.0.0.7-8 mask255.255.255.0",
+        "IP from;IP to;Mask\n10.0.0.7;10.0.0.8;24", "Start;Stop;Mask\n10.0.0.7;10.0.0.8;24",
+        "From;To;Mask\n10.0.0.7;10.0.0.8;24", "ip,mask\n10.0.0.7,24\n\ufeffmask;ip\n24;10.0.0.8",
+    ],
+    "2001:db8::f/64 lan0|2001:db8::10/64 lan0": ["2001:DB8::F-2001:0DB8::10/64", "[2001:db8::f]..[2001:db8::10] /64"],
+    "10.0.0.7/32 back0": ["10.0.0.7 back0", "10.0.0.7 dev back0"],
+    "10.0.0.7/32 lan0 NAT for 10.1.0.5": ["10.0.0.7 # NAT for 10.1.0.5", "10.0.0.7 NAT for 10.1.0.5",
+                                          "ip;note\n10.0.0.7;NAT for 10.1.0.5"],
+    "10.0.0.7/32 lan0 #12": ["10.0.0.7 #12", "name;ip\n#12;10.0.0.7"],
+    "10.0.0.7/32 lan0 Café": ["10.0.0.7 Cafe\u0301"],
+}
+UNCLEAR = {
+    "second address": ["10.0.0.7 10.0.0.8", "10.0.0.7;10.0.0.8", "10.0.0.7 web 2001:db8::8 mail"],
+    "prefix length": ["10.0.0.7 24", "10.0.0.7;24;x", "10.0.0.7/", "10.0.0.7/33", "2001:db8::7 255.255.0.0",
+                      "ip;Präfix\n10.0.0.7;24", "ip;mask\n10.0.0.7;#N/A", "10.0.0.7/16 255.255.255.0",
+                      "10.0.0.7;web;24", "10.0.0.7 web / 24", "10.0.0.7 subnet 24", "10.0.0.7 24bit", "10.0.0.7 [24]",
+                      "ip;note;subnet\n10.0.0.7;x;24", "Präfix;ip\n24.0;10.0.0.7"],
+    "without a name": ["ip;\n10.0.0.7;10.0.0.9"],
+    "is no netmask": ["10.0.0.7 0.0.0.255", "10.0.0.7 255.0.255.0", "10.0.0.7 255.255.255"],
+    "right after the address": ["10.0.0.7 web /24", "10.0.0.7 web @back0", "10.0.0.7 ／24"],
+    "is the port": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c"],
+    "in a column named": ["ip;x\n10.0.0.7;255.0.0.0", "ip;x\n10.0.0.7;back0", "ip;subnet\n10.0.0.7;10.0.0.0/24"],
+    "range": ["10.0.0.9-7", "10.0.0.7 - 12 printers", "2001:db8::9-12", "10.0.0.7-", "2001:db8::1-2001:db9::1"],
+    "may belong": ["10.0.0.7 bis 9", "10.0.0.7 … 9", "10.0.0.7 .8 .9", "10.0.0.7 10.0.8", "10.0.0.7 @lan0 - 9",
+                   "10.0.0.7 ffffff00", "2001:db8::7 - ff", "2001:db8:: 7/64", "10.0.0.7 255,255,255,0"],
+    "after the comma": ["10.0.0.107,108", "10.0.0.7/24, 8, 9"],
+    "zeros in front": ["10.0.0.010"],
+    "broadcast": ["10.0.0.250-255/24"],
+    "Two ports": ["ip;port\n10.0.0.7@lan0;back0"],
+    "more cells": ["ip,note\n10.0.0.7,mail, old"],
+    "not closed": ['ip,note\n10.0.0.7,"mail'],
+    "needs one address": ["ip;note\n10.0.0.7;Alias 2\n;Alias 3"],
+    "Begin the line": ["web;10.0.0.7"],
+    "U+0000": ["10.0.0.7 web\0"],
+    "2000 at most": ["10.1.0.1\n10.2.0.1-10.2.7.208"],
+    "longer than 2000": ["10.0.0.7" + " " * 2000],
+}
+
+
+@pytest.mark.parametrize("value", CLEAR)
+def test_what_is_clear_is_understood(value: str) -> None:
+    assert {text: read(text) for text in CLEAR[value]} == dict.fromkeys(CLEAR[value], value)
+
+
+@pytest.mark.parametrize("cause", UNCLEAR)
+def test_what_is_not_is_refused_by_line_and_cause(cause: str) -> None:
+    for text in UNCLEAR[cause]:
+        with pytest.raises(ChecksFailed) as refused:
+            pytest.fail(f"{text} was read as {read(text)}")
+        (finding,) = refused.value.findings
+        assert finding.text.startswith(f"Line {len(text.splitlines())}") and cause in finding.text
+
+
+def test_notes_stay_as_they_are() -> None:
+    for note in ("- 3rd floor", "room 12", "101", "it@example.org", "02:00:00:00:00:07", '19" rack; 38 ℃', "open 24/7"):
+        assert read(f"10.0.0.7 {note}") == f"10.0.0.7/32 lan0 {note}"
+
+
+def test_a_stray_quotation_mark_swallows_no_row() -> None:
+    with pytest.raises(ChecksFailed, match=r"Line 2.*not closed"):
+        read('ip,note\n10.0.0.7,"mail\n10.0.0.8,19"')
+
+
+def test_files_of_windows() -> None:
+    for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
+        assert read(alias_import.decoded("10.0.0.7\tCafé\r\n".encode(encoding))) == "10.0.0.7/32 lan0 Café"
+
+
+def test_garbled_lists_raise_nothing_but_refusals() -> None:
+    draw = random.Random(1)
+    samples = [text for texts in (*CLEAR.values(), *UNCLEAR.values()) for text in texts if len(text) < 200]
+    for _ in range(1000):
+        one, other = draw.sample(samples, 2)
+        with suppress(ChecksFailed):
+            read(one[: draw.randrange(len(one))] + draw.choice('"\0\r\t;/@²%:') + other[draw.randrange(len(other)):])
+
+
+def test_fields_read_the_same_and_drop_nothing() -> None:
+    assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
+    assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
+    assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
+    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "No port"), ("10.0.0.7/8", "alone"),
+                        ("10.0.0.7" + " " * 120 + "x", "longer than")):
+        with pytest.raises(ValueError, match=cause):
+            fields.reference(text)
+
+
+def test_only_what_is_named_is_removed() -> None:
+    seven, eight = ({"address": f"10.0.0.{at}/32", "port": "lan0", "note": "10.0.0.8"} for at in (7, 8))
+    held = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
+    assert networks_edit.removed(held, ["10.0.0.7/32"]) == {**held, "routes": []}
+    assert networks_edit.removed(held, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {**held, "aliases": [eight]}
+    for names in (["10.0.0.7", "10.0.0.8"], ["10.0.0.7-8"]):
+        assert networks_edit.removed(held, names) == {**held, "aliases": []}
+    for name in ("10.0.0.8/24", "10.0.0.8@back0", "network 10.0.0.8", "10.0.0.7-9", "", "10.0.0.7-8 " * 1161):
+        with pytest.raises(RequestRefused):
+            networks_edit.removed(held, [name])
+
+
+def test_times() -> None:
+    assert {
+        parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
+    } == {200}
+    assert parsing.parse_time("1h 30min", "min") == 90 and parsing.stale_wait("5 min") == 300
+    assert parsing.stale_wait("Never") is None
+    for text, unit, cause in (("2500ms", "s", "2 or 3"), ("1,000", "ms", "thousands"), ("5s", "", "whole number"),
+                              ("3 weeks", "s", "such as"), ("1h30", "s", "such as"), ("9" * 33, "s", "At most")):
+        with pytest.raises(ValueError, match=cause):
+            parsing.parse_time(text, unit)

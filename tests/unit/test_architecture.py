@@ -1,0 +1,90 @@
+"""A file's name says in which process it runs, and each process loads only what belongs there."""
+
+import ast
+import graphlib
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+NAME = "flask_hsmx_cluster"
+PACKAGE = Path(__file__).parents[2] / NAME
+MODULES = {".".join(path.relative_to(PACKAGE).with_suffix("").parts): path for path in PACKAGE.rglob("*.py")}
+#: The names of files and folders that belong to one process.
+PROCESSES = {
+    "web app": {"web", "cli", "forms", "edit", "text", "extension"},
+    "agent": {"agent", "heartbeat", "peer", "preflight", "manager"},
+    "worker": {"worker", "__main__"},
+}
+PURE = {"__future__", "collections", "dataclasses", "enum", "functools", "typing"}
+
+
+def imports(module, nodes=ast.iter_child_nodes):
+    """Yield what a module imports when it loads: our modules by name, libraries in angle brackets."""
+    for node in nodes(ast.parse(MODULES[module].read_text())):
+        if isinstance(node, ast.Import):
+            yield from (f"<{alias.name.split('.')[0]}>" for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and not node.level:
+            yield f"<{node.module.split('.')[0]}>"
+        elif isinstance(node, ast.ImportFrom):
+            base = [*module.split(".")[: -node.level], *filter(None, [node.module])]
+            named = (".".join([*base, alias.name]) for alias in node.names)
+            yield from (name if name in MODULES else ".".join(base) for name in named)
+
+
+GRAPH = {module: set(imports(module)) for module in MODULES}
+
+
+def loads(module):
+    found = [module]
+    for name in found:
+        found += GRAPH.get(name, set()).difference(found)
+    return set(found)
+
+
+def process_of(module):
+    if module in ("worker", "agent.config"):  # both ends of a conversation use them
+        return None
+    return next((process for process, names in PROCESSES.items() if names & set(module.split("."))), None)
+
+
+@pytest.mark.parametrize(
+    ("process", "libraries"),
+    [("web app", {"<psycopg>", "<pyroute2>"}), ("agent", {"<flask>", "<psycopg>", "<ssl>"}), ("worker", {"<flask>"})],
+)
+def test_a_process_loads_no_file_of_another_process(process, libraries):
+    modules = [module for module in MODULES if process_of(module) == process]
+    assert modules
+    for module in modules:
+        assert not {name for name in loads(module) if process_of(name) not in (None, process)}, module
+        assert not loads(module) & libraries, module
+
+
+def test_config_and_rules_can_be_loaded_everywhere():
+    for module in (module for module in MODULES if module.endswith((".config", ".rules"))):
+        assert not {name for name in loads(module) if process_of(name)}, module
+        assert not loads(module) & {"<flask>", "<psycopg>", "<ssl>"}, module
+
+
+def test_there_is_no_import_cycle():
+    assert set(graphlib.TopologicalSorter(GRAPH).static_order()) >= set(MODULES)
+
+
+def test_the_decision_core_knows_nothing_of_the_world():
+    for module in (module for module in MODULES if module.startswith("decision.")):
+        for name in imports(module, ast.walk):
+            assert name.startswith("decision.") or name.strip("<>") in PURE, f"{module} imports {name}"
+
+
+def test_scapy_is_imported_in_one_module():
+    assert [module for module in MODULES if "<scapy>" in imports(module, ast.walk)] == ["linux.frames"]
+
+
+def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():
+    code = (
+        f"import sys, {NAME}.agent.main; "
+        "print([name for name in ('flask', 'scapy', 'psycopg', 'pyroute2.ndb') if name in sys.modules])"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == "[]"
