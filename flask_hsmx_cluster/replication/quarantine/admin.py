@@ -10,6 +10,7 @@ from typing import Any
 from ...agent.cluster import Cluster
 from ...agent.scheduler import Periodic
 from ...agent.workers import ReplicatorProcess
+from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
 from .. import peer_replies
@@ -115,10 +116,10 @@ class DataAdmin:
                    for node in nodes}  # fmt: skip
         return [{"node": node.node_id, "name": node.name, "waiting": waiting[node.node_id]} for node in nodes]
 
-    def alarms(self) -> list[tuple[str, str, str, str]]:
-        """Return what waits for somebody: key, severity, text, remedy."""
+    def alarms(self) -> list[Alarm]:
+        """Return an alarm for each gateway that has rows waiting."""
         return [
-            (
+            Alarm(
                 f"quarantine_{one['node'][:8]}",
                 "warning",
                 f"{rows(one['waiting'])} that {one['name']} wrote, and the other gateway never had, "
