@@ -1,14 +1,219 @@
-"""Values from outside, taken only in the form in which they are expected."""
+"""Converts between JSON data and typed values, driven by type hints.
+
+:func:`read` is strict: ``"1"`` and ``true`` are not numbers. Bounds are part of the hint::
+
+    aliases: Annotated[tuple[Alias, ...], max_length(2000), OMIT_DEFAULT] = ()
+
+Unknown keys are dropped, because a newer peer may send more. A dataclass can set ``refuses_unknown_keys``.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TypeVar
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import MISSING, dataclass, fields
+from enum import EnumType
+from functools import cache, reduce
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+    ip_network,
+)
+from itertools import cycle
+from operator import or_
+from types import NoneType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NotRequired,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+    overload,
+)
 
 T = TypeVar("T")
+Json = dict[str, Any]
+Address = IPv4Address | IPv6Address
+Interface = IPv4Interface | IPv6Interface
+AnyNetwork = IPv4Network | IPv6Network
+_Reader = Callable[[Any], Any]
 
-#: No number of the settings is larger than this, sensible or not: the rules calculate with floats.
+#: Upper bound of every number in the settings, because the rules calculate with floats.
 MOST = 2**31
+#: Marks a field that :func:`write` omits while it has its default. Adding such a field changes no existing digest.
+OMIT_DEFAULT = object()
+#: Types that are written as text.
+_PARSERS: dict[Any, _Reader] = {
+    Address: ip_address, Interface: ip_interface, AnyNetwork: ip_network, bytes: bytes.fromhex,
+}  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Constraint:
+    """A condition in an ``Annotated`` hint. It is tested on the JSON data, so an oversized list is never converted."""
+
+    test: Callable[[Any], object]
+    expected: str
+
+
+def max_length(limit: int) -> Constraint:
+    return Constraint(lambda data: len(data) <= limit, f"a length of at most {limit}")
+
+
+def printable(limit: int) -> Constraint:
+    expected = f"a printable text of at most {limit} characters"
+    return Constraint(lambda data: len(data) <= limit and str.isprintable(data), expected)
+
+
+def between(lowest: float, highest: float) -> Constraint:
+    return Constraint(lambda data: lowest <= data <= highest, f"a number from {lowest} to {highest}")
+
+
+def matches(pattern: str) -> Constraint:
+    return Constraint(lambda data: re.fullmatch(pattern, data, re.ASCII), f"the form {pattern}")
+
+
+Text = Annotated[str, printable(128)]
+Integer = Annotated[int, between(-MOST, MOST)]
+Count = Annotated[int, between(0, MOST - 1)]
+PortNumber = Annotated[int, between(1, 65535)]
+
+
+@overload
+def read(hint: type[T], data: object) -> T: ...
+@overload
+def read(hint: object, data: object) -> Any: ...
+def read(hint: Any, data: object) -> Any:
+    """Return JSON data as a value of the given type. Define the hint at module level: its reader is cached.
+
+    :raises ValueError: the data does not fit. The message names the field, but never quotes a ``str``: it may be a
+        password.
+    """
+    return _reader(hint)(data)
+
+
+def write(value: Any) -> Any:
+    """Return a value as JSON data; the inverse of :func:`read`."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, (tuple, list)):
+        return [write(item) for item in value]
+    if isinstance(value, (IPv4Address, IPv6Address, IPv4Network, IPv6Network)):
+        return str(value)
+    if isinstance(value, bytes):
+        return value.hex()
+    if isinstance(value, Mapping):
+        return {key: write(item) for key, item in value.items()}
+    return {name: write(getattr(value, name)) for name, omitted in _written(value.__class__)
+            if omitted is MISSING or getattr(value, name) != omitted}  # fmt: skip
+
+
+@cache
+def _written(cls: Any) -> list[tuple[str, object]]:
+    """Return the name of each field, with the value at which it is omitted."""
+    hints = get_type_hints(cls, include_extras=True)
+    return [(field.name, field.default if OMIT_DEFAULT in get_args(hints[field.name]) else MISSING)
+            for field in fields(cls)]  # fmt: skip
+
+
+@cache
+def _reader(hint: Any) -> _Reader:
+    origin, args = get_origin(hint), get_args(hint)
+    if hint is Any:
+        return lambda data: data
+    if hint is str:
+        return lambda data: data if isinstance(data, str) else _refuse("a text")
+    if hint in (int, bool):
+        return lambda data: data if type(data) is hint else _refuse("an integer" if hint is int else "true or false")
+    if hint is float:  # excludes NaN, infinity and integers that overflow a float
+        return lambda data: data if type(data) in (int, float) and abs(data) < 1e308 else _refuse("a number")
+    if parse := hint if isinstance(hint, EnumType) else _PARSERS.get(hint):
+        read_text = _reader(Text)
+        return lambda data: parse(read_text(data))
+    if origin is Literal:
+        return lambda data: data if isinstance(data, str) and data in args else _refuse(f"one of {args}")
+    if origin in (Annotated, NotRequired):
+        return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), _reader(args[0]))
+    if origin in (tuple, list):
+        return _sequence(origin, args)
+    if origin in (dict, Mapping):
+        return _mapping(*map(_reader, args))
+    if NoneType in args:
+        read_value = _reader(reduce(or_, (arg for arg in args if arg is not NoneType)))
+        return lambda data: None if data is None else read_value(data)
+    return _record(hint)
+
+
+def _constrained(read_value: _Reader, constraint: Constraint) -> _Reader:
+    def read_constrained(data: Any) -> Any:
+        try:
+            fits = constraint.test(data)
+        except TypeError:
+            fits = False
+        return read_value(data) if fits else _refuse(constraint.expected)
+
+    return read_constrained
+
+
+def _sequence(make: Any, args: tuple[Any, ...]) -> _Reader:
+    readers = [_reader(arg) for arg in args if arg is not ...]
+    fixed = make is tuple and ... not in args
+
+    def read_sequence(data: Any) -> Any:
+        if not isinstance(data, (list, tuple)) or (fixed and len(data) != len(readers)):
+            _refuse(f"a list of {len(readers)}" if fixed else "a list")
+        return make(map(_at, range(len(data)), cycle(readers), data))
+
+    return read_sequence
+
+
+def _mapping(read_key: _Reader, read_item: _Reader) -> _Reader:
+    return lambda data: {read_key(key): _at(key, read_item, item) for key, item in _object(data).items()}
+
+
+def _record(cls: Any) -> _Reader:
+    """Return the reader of a dataclass or TypedDict."""
+    hints = get_type_hints(cls, include_extras=True)
+    if not is_typeddict(cls):
+        required = {field.name for field in fields(cls) if field.default is field.default_factory is MISSING}
+    else:  # __required_keys__ overlooks NotRequired in postponed annotations
+        required = {name for name in cls.__required_keys__ if get_origin(hints[name]) is not NotRequired}
+    readers = {name: _reader(hint) for name, hint in hints.items()}
+    closed = getattr(cls, "refuses_unknown_keys", False)
+
+    def read_record(data: Any) -> Any:
+        if not _object(data).keys() >= required:
+            _refuse(f"the key {min(required - data.keys())}")
+        if closed and (unknown := data.keys() - readers):
+            _refuse(f"no key {min(map(str, unknown))!r:.40}")
+        return cls(**{name: _at(name, readers[name], item) for name, item in data.items() if name in readers})
+
+    return read_record
+
+
+def _at(key: object, read_value: _Reader, data: Any) -> Any:
+    try:
+        return read_value(data)
+    except ValueError as error:
+        raise ValueError(f"{key!s:.40}: {error}") from None
+
+
+def _object(data: Any) -> Any:
+    return data if isinstance(data, (dict, Mapping)) else _refuse("an object")
+
+
+def _refuse(expected: str) -> Any:
+    raise ValueError(f"expected {expected}")
 
 
 def text(value: object, most: int = 128) -> str:

@@ -1,0 +1,57 @@
+"""Reading and writing typed values."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+import pytest
+
+from flask_hsmx_cluster.settings.values import OMIT_DEFAULT, Address, PortNumber, Text, matches, max_length, read, write
+
+
+@dataclass(frozen=True)
+class Server:
+    refuses_unknown_keys = True
+
+    address: Address | None
+    password: Text = ""
+    key: bytes = b""
+    ports: Annotated[tuple[PortNumber, ...], max_length(2), OMIT_DEFAULT] = ()
+
+
+class Reply(TypedDict):
+    servers: list[Server]
+    left_s: NotRequired[float | None]
+
+
+def test_a_value_is_read_as_it_was_written():
+    server = Server(ip_address("2001:db8::1"), "secret", b"\1", (80,))
+    assert write(server) == {"address": "2001:db8::1", "password": "secret", "key": "01", "ports": [80]}
+    assert read(Server, write(server)) == server
+    assert write(Server(None)) == {"address": None, "password": "", "key": ""}
+
+
+def test_optional_keys_may_be_missing_and_unknown_keys_are_dropped():
+    assert read(Reply, {"servers": [{"address": None}], "newer": 1}) == {"servers": [Server(None)]}
+    assert read(Reply, {"servers": [], "left_s": 3})["left_s"] == 3
+
+
+@pytest.mark.parametrize(("hint", "data"), [
+    (int, True), (int, 1.0), (int, "1"), (bool, 1), (str, None), (float, True), (float, float("nan")), (float, 2**1024),
+    (Text, "x" * 129), (Text, "\n"), (Text, ["x"]), (PortNumber, 0), (PortNumber, "80"), (PortNumber, True),
+    (Address, 1), (Address, "host"), (bytes, "xy"), (Literal["a"], ["a"]), (Annotated[str, matches("a")], "a\n"),
+    (list[str], "ab"), (list[str], {}), (tuple[str, int], ["a"]), (tuple[str, int], ["a", "b"]), (dict[str, int], []),
+    (dict[Text, int], {"\n": 1}), (Reply, {}), (Reply, None), (Server, {"address": None, "port": 1}),
+    (Server, {"address": None, "ports": [1, 2, 3]}),
+], ids=lambda value: f"{value!s:.20}")  # fmt: skip
+def test_data_of_another_type_or_out_of_bounds_is_refused(hint, data):
+    with pytest.raises(ValueError):
+        read(hint, data)
+
+
+def test_an_error_names_the_field_but_not_its_text():
+    with pytest.raises(ValueError, match=r"^servers: 0: password: expected") as refused:
+        read(Reply, {"servers": [{"address": None, "password": "secret\n"}]})
+    assert "secret" not in str(refused.value)
