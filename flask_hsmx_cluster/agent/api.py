@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import Any
 
+from ..alarms import AlarmRegistry
 from ..arbiter.manager import ArbiterManager
 from ..control import MAX_MAINTENANCE_S
 from ..decision.graceful_restart import RESTART_S
@@ -117,7 +118,7 @@ class AgentAPI(DataVerbs, FilesVerbs, RenewalVerbs):
         self._firewall = FirewallManager(self._cluster, self._exchange, lambda: bool(self._data and self._data.shared))
         self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
         self._files = FilesManager(self._cluster, self._exchange, files, soon) if files and config.files else None
-        data_alarms = self._data.alarms if self._data else list
+        data_alarms = self._data.registry.raised if self._data else list
         self._renewal = RenewalManager(self._cluster, self._exchange, data_alarms, soon)
         self._creator = Creator(self._cluster, self._exchange, self._data)
         self._joining = Joining(self._cluster, self._exchange, post, self._data)
@@ -125,7 +126,7 @@ class AgentAPI(DataVerbs, FilesVerbs, RenewalVerbs):
         self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
         self._managers = ManagersWatch()
         self._alarm_log = AlarmLog()
-        self._ages = alarms.Ages()
+        self._ages = AlarmRegistry()
         self._started_at = boot_time_s()
         self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
         self._exchange.handle("hello", lambda _sender, _arguments: {})
@@ -341,7 +342,7 @@ class AgentAPI(DataVerbs, FilesVerbs, RenewalVerbs):
     def _say_not_in_force(self, snapshot: dict[str, Any], why: ClusterError) -> None:
         """Say of the hot side, which knows of no cluster, what is behind that. Its role stays what it is."""
         now = boot_time_s()  # a gateway is replaced at any time; other causes are there from the agent's start
-        since_s = self._ages.of("replaced", now) if isinstance(why, Replaced) else now - self._started_at
+        since_s = self._ages.age_s("replaced", now) if isinstance(why, Replaced) else now - self._started_at
         snapshot["node"] |= {
             "since_s": round(since_s, 1),
             "why": f"its cluster settings are not in force: {why.message}",
@@ -370,11 +371,11 @@ class AgentAPI(DataVerbs, FilesVerbs, RenewalVerbs):
             *self._renewal.alarms(),
         ]
         now = boot_time_s()
+        self._ages.update(found, now)
         return [
             *snapshot["alarms"],
-            *self._ages.shown(found, now),
-            *(alarms.as_dict((one.key, "warning", one.text, one.remedy), now - since)
-              for one, since in self._managers.alarms()),
+            *self._ages.as_dicts(now),
+            *self._managers.registry.as_dicts(now),
             *(self._data.alarms() if self._data else ()),
             *(self._services.alarms() if self._services else ()),
             *(self._conntrack.alarms() if self._conntrack else ()),

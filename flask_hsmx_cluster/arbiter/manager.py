@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm
 from ..errors import ClusterError, Finding
-from ..heartbeat.status import Showing
 from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
 from .config import ArbiterConfig
@@ -91,10 +91,9 @@ class ArbiterManager:
             if self._stated.required
             else "if the two gateways lose each other altogether, both serve"
         )
-        yield Showing(
-            "arbiter", "critical" if self._stated.required else "warning",
-            f"The arbiter does not answer ({self._why_not()}): {harm}.", self._remedy(), boot_time_s() - away_s,
-        ).as_dict(boot_time_s())  # fmt: skip
+        alarm = Alarm("arbiter", "critical" if self._stated.required else "warning",
+                      f"The arbiter does not answer ({self._why_not()}): {harm}.", self._remedy())  # fmt: skip
+        yield {**alarm.as_dict(), "since_s": round(away_s, 1)}
 
     def preflight(self) -> Iterator[Finding]:
         """Does it answer this gateway?"""

@@ -18,8 +18,8 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
 from ..agent.workers import FilesProcess
+from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from ..heartbeat.status import Showing, brought_up_to_date
 from ..linux.clock import boot_time_s
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
@@ -68,7 +68,7 @@ class FilesManager:
         self._hearing: object = None
         self._seen = Seen()
         self._problem: ClusterError | None = None
-        self._showing: dict[str, Showing] = {}
+        self.registry = AlarmRegistry(cluster.store.record)
         self._recorded: dict[str, str] = {}
         exchange.handle("files_facts", self._on_facts)
         exchange.handle("files_state", self._on_state)
@@ -365,57 +365,55 @@ class FilesManager:
 
     def alarms(self) -> list[dict[str, Any]]:
         """Return the alarms, as the verb ``status`` shows them."""
-        now = boot_time_s()
-        return [one.as_dict(now) for one in list(self._showing.values())]
+        return self.registry.as_dicts(boot_time_s())
 
     def _update_alarms(self) -> None:
         with self._seen.lock:
-            for one in brought_up_to_date(self._showing, self._present(), boot_time_s()):
-                self._cluster.store.record(f"alarm_{one.key}", one.severity, one.text)
+            self.registry.update(self._present(), boot_time_s())
 
-    def _present(self) -> Iterator[Showing]:
+    def _present(self) -> Iterator[Alarm]:
         problem, heads = self._problem, self._cluster.heads()
         if heads is None or not self._cluster.has_peer(heads):
             return
         if problem is not None:
-            yield Showing("files", "warning", f"Files are not kept as one: {problem.message}", problem.remedy)
+            yield Alarm("files", "warning", f"Files are not kept as one: {problem.message}", problem.remedy)
         if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
-            yield Showing("files_login", "warning", f"The other gateway cannot log in for its files: {wrong}",
-                          "See docs/files.md.")  # fmt: skip
+            yield Alarm("files_login", "warning", f"The other gateway cannot log in for its files: {wrong}",
+                        "See docs/files.md.")  # fmt: skip
         for tree in self._files.trees:
             yield from self._present_of(tree)
 
-    def _present_of(self, tree: Tree) -> Iterator[Showing]:
+    def _present_of(self, tree: Tree) -> Iterator[Alarm]:
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
         if state["state"] == "asks_there":
-            yield Showing(f"peer_files_asks_{tree.name}", "critical",
-                          f"{state['asks']:,} files {tree.name} are gone here: the other gateway still has them, and "
-                          "asks before it deletes them",
-                          "See why they are gone; then go to the other gateway's own page Files.")  # fmt: skip
+            yield Alarm(f"peer_files_asks_{tree.name}", "critical",
+                        f"{state['asks']:,} files {tree.name} are gone here: the other gateway still has them, and "
+                        "asks before it deletes them",
+                        "See why they are gone; then go to the other gateway's own page Files.")  # fmt: skip
         elif state["asks"]:
             text = (
                 f"The other gateway lacks {state['asks']:,} of the {state['of']:,} files {tree.name} that are here: "
                 f"nothing is deleted before you allow it (limit: {DELETIONS_PART:.0%} or {DELETIONS_MOST:,})"
             )
-            yield Showing(f"files_asks_{tree.name}", "critical", text,
-                          "See why they are gone. If it was on purpose, allow it on this gateway's page Files, or: "
-                          f"flask cluster files allow-deletions {tree.name}")  # fmt: skip
+            yield Alarm(f"files_asks_{tree.name}", "critical", text,
+                        "See why they are gone. If it was on purpose, allow it on this gateway's page Files, or: "
+                        f"flask cluster files allow-deletions {tree.name}")  # fmt: skip
         if state["state"] == "failed":
-            yield Showing(f"files_failed_{tree.name}", "warning",
-                          f"The files {tree.name} cannot be copied: {state['error']}",
-                          state["remedy"] or "It is tried again by itself.")  # fmt: skip
+            yield Alarm(f"files_failed_{tree.name}", "warning",
+                        f"The files {tree.name} cannot be copied: {state['error']}",
+                        state["remedy"] or "It is tried again by itself.")  # fmt: skip
         if state["state"] == "absent":
-            yield Showing(f"files_absent_{tree.name}", "warning", f"{tree.path} is not there, or cannot be read",
-                          "Make it, for the agent's user to read and write; see docs/files.md.")  # fmt: skip
+            yield Alarm(f"files_absent_{tree.name}", "warning", f"{tree.path} is not there, or cannot be read",
+                        "Make it, for the agent's user to read and write; see docs/files.md.")  # fmt: skip
         if state["unreadable"]:
             count, first = state["unreadable_count"], state["unreadable"][0]
-            yield Showing(f"files_unreadable_{tree.name}", "warning",
-                          f"{count:,} of the files {tree.name} cannot be read, such as {first}",
-                          "Let the agent's user read them; see docs/files.md.")  # fmt: skip
+            yield Alarm(f"files_unreadable_{tree.name}", "warning",
+                        f"{count:,} of the files {tree.name} cannot be read, such as {first}",
+                        "Let the agent's user read them; see docs/files.md.")  # fmt: skip
         if state["state"] == "undeclared":
-            yield Showing(f"files_undeclared_{tree.name}", "warning",
-                          f"The other gateway declares no files {tree.name}",
-                          "Give both gateways the same firmware and configuration.")  # fmt: skip
+            yield Alarm(f"files_undeclared_{tree.name}", "warning",
+                        f"The other gateway declares no files {tree.name}",
+                        "Give both gateways the same firmware and configuration.")  # fmt: skip
 
     def _record(self, found: dict[str, Any]) -> None:
         """Write down what was kept aside, once."""

@@ -12,6 +12,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Protocol
 
+from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux import nftables
 from ..linux.clock import boot_time_s
@@ -48,7 +49,6 @@ class PacketTable:
         self._listing = ""
         self._expected: dict[Address, float] = {}
         self._problem: ClusterError | None = None
-        self._since = boot_time_s()
 
     def keep(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
         """Bring the table in line; return what was done, in words.
@@ -63,8 +63,6 @@ class PacketTable:
                 result = self._set(own_table(services, found) if found else "")
                 self._problem = None
             except ClusterError as error:
-                if self._problem is None:
-                    self._since = boot_time_s()
                 self._body, self._problem = None, error
                 return f"waits: {error.message}" if self.wanted else "switched off"
         return result if self.wanted else "switched off"
@@ -84,13 +82,13 @@ class PacketTable:
         with self._lock:
             self._expected = dict(list({**self._expected, **found}.items())[-2 * MOST_PEERS :])
 
-    def alarms(self) -> list[tuple[str, str, str, str]]:
-        """Return key, severity, text and remedy of what keeps the table from being as it should."""
+    def alarms(self) -> list[Alarm]:
         problem = self._problem
         if not self.wanted or problem is None:
             return []
-        text = f"The cluster's own packet rules cannot be set on this gateway: {problem.message}"
-        return [("firewall_table", "warning", text, problem.remedy or "It is tried again every few seconds by itself.")]
+        return [Alarm("firewall_table", "warning",
+                      f"The cluster's own packet rules cannot be set on this gateway: {problem.message}",
+                      problem.remedy or "It is tried again every few seconds by itself.")]  # fmt: skip
 
     @property
     def kept(self) -> bool:

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from ..agent.store.background_writer import StoreWriter
 from ..agent.workers import ReplicatorProcess
+from ..alarms import AlarmRegistry
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
@@ -37,7 +38,7 @@ from .router_advertiser import advertiser_of
 from .runtime import NodeRuntime, WatchedPort, take_turn, udp_paths
 from .selector import Selector
 from .startup import TermMemory, start_of, stock_terms
-from .status import Showing, alarms, degraded_since, snapshot
+from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
 from .watchdog import Watchdog
@@ -95,7 +96,7 @@ class HeartbeatLoop:
         self._reachability = Reachability(Pinger())
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
-        self._showing: dict[str, Showing] = {}
+        self._alarms = AlarmRegistry(clerk.record)
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
         self._start_adopts: Term | None = None
@@ -116,7 +117,7 @@ class HeartbeatLoop:
     def snapshot(self) -> dict[str, Any]:
         def look() -> dict[str, Any]:
             left_s, known = self._maintenance_left(), self._standing.known
-            return snapshot(self._session, self._showing, left_s, self.clerk.dropped, known)
+            return snapshot(self._session, self._alarms, left_s, self.clerk.dropped, known)
 
         return self.call(look)
 
@@ -284,8 +285,7 @@ class HeartbeatLoop:
         elif session.unasked and now >= self._look_at:
             self._look_at = now + LOOK_EVERY_S
             threading.Thread(target=self._look_for_references, args=(session.membership,), daemon=True).start()
-        for showing in alarms(session, self._showing, now, self._standing.known, self._reachability.alarms):
-            self.clerk.record(f"alarm_{showing.key}", showing.severity, showing.text)
+        self._alarms.update((*alarms(session, now, self._standing.known), *self._reachability.alarms), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
@@ -449,7 +449,7 @@ class HeartbeatLoop:
         self._session.perform([events.Release()])
         self._forget_sockets(self._session)
         self._session = None
-        self._showing.clear()
+        self._alarms.clear()
         self._reachability.close()
         self._reachability = Reachability(Pinger())
 

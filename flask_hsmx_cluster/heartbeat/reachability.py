@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from ..alarms import Alarm
 from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
 from ..linux.address_lease import SharedAddress, SharedRoute
@@ -17,7 +18,6 @@ from ..linux.ping import EchoSocket, Question
 from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
 from .runtime import NodeRuntime
-from .status import Showing
 
 if TYPE_CHECKING:
     from .runtime import NodeRuntime
@@ -239,7 +239,7 @@ class Reachability:
     """Looks once a second, reports ill health to the decision core, and has the alarms. It outlives settings."""
 
     def __init__(self, pinger: Pinger) -> None:
-        self.alarms: list[Showing] = []
+        self.alarms: list[Alarm] = []
         self._pinger = pinger
         self._session: NodeRuntime | None = None
         self._routing: Routing | None = None
@@ -291,26 +291,26 @@ class Reachability:
         self._lost_own |= {(address.port, str(address.network)) for address in lost}
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
 
-    def _alarms(self, session: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Showing]:
+    def _alarms(self, session: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
             kind = session.enslaved[port]
-            yield Showing(
+            yield Alarm(
                 f"enslaved_{port}", "critical", f"Port {port} is part of a {kind}: its addresses serve nobody.",
                 f"Take it out, or make the {kind} on both gateways and choose that as the port in the settings.",
             )  # fmt: skip
         for port, fault in self._unreachable.items():
             if session.holds():
-                yield Showing(f"unreachable_{port}", "critical", fault.text, fault.remedy)
+                yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in session.link_index:
-                yield Showing(
+                yield Alarm(
                     f"unreachable_{port}", "warning", f"Found while this gateway was active: {fault.text}",
                     f"{fault.remedy} Then fail over to this gateway: only that shows whether it is mended.",
                 )  # fmt: skip
         for fault in faults:
             if fault.port not in (*self._unreachable, *enslaved):
-                yield Showing(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
+                yield Alarm(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
         for port, network in sorted(self._lost_own):
-            yield Showing(
+            yield Alarm(
                 f"own_address_{port}", "warning",
                 f"Port {port} has lost its own address in {network}. Guests are served without it.",
                 "Put it back: this gateway checks the other one with it. If it is meant to be gone, restart the agent.",

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv6Address
 from typing import Any, Protocol
 
+from ..alarms import Alarm
 from ..decision.model import NEVER
 from ..linux.ports import Port, forwards
 from ..linux.router_advertisement import (
@@ -27,7 +28,6 @@ from ..linux.router_advertisement import (
 from ..settings.model import Settings
 from . import topology
 from .devices import mac_of
-from .status import Showing
 
 #: Shortest and longest time between two unsolicited ones, s.
 LEAST_S, MOST_S = 200.0, 600.0
@@ -225,18 +225,18 @@ class Advertiser:
             for name, port in self._ports.items()
         ]
 
-    def alarms(self, now: float) -> Iterator[Showing]:
+    def alarms(self, now: float) -> Iterator[Alarm]:
         """Yield what is to be looked at."""
         for name, port in self._ports.items():
             others = [address for address, until in port.others.items() if until > now]
             if others:
-                yield Showing(
+                yield Alarm(
                     f"other_router_{name}", "warning",
                     f"Another router ({', '.join(others[:3])}) advertises itself on {name}: guests may use it instead.",
                     "Is it a gateway's own radvd or dnsmasq? Stop that. Else find it, or let the switch keep it off.",
                 )  # fmt: skip
             if self._active and port.problem:
-                yield Showing(
+                yield Alarm(
                     f"advertise_{name}", "warning", f"No router advertisement can be sent on {name}: {port.problem}.",
                     "Guests keep what they know for half an hour. Check the port.",
                 )  # fmt: skip

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from ..alarms import Alarm, AlarmRegistry
 from ..decision import tables
 from ..decision.core import Core
-from ..decision.events import Severity
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
 
@@ -40,80 +39,28 @@ ARBITER_WORDS = {
 }
 
 
-@dataclass
-class Showing:
-    """An alarm as it is shown.
-
-    :param since: boot time at which it was raised, s.
-    """
-
-    key: str
-    severity: Severity
-    text: str
-    remedy: str = ""
-    since: float = 0.0
-
-    def as_dict(self, now: float) -> dict[str, Any]:
-        """Return the form of the verb ``status``.
-
-        :param now: boot time, s.
-        """
-        told = {key: getattr(self, key) for key in ("key", "severity", "text", "remedy")}
-        return {**told, "since_s": round(now - self.since, 1)}
-
-
-def alarms(
-    session: NodeRuntime, showing: dict[str, Showing], now: float, known: DataFreshness, others: Iterable[Showing] = ()
-) -> list[Showing]:
-    """Bring ``showing`` up to date; return what was raised or cleared, for the event log. Each is told once.
-
-    :param known: how this gateway's data stands beside the other one's.
-    :param others: alarms that were found elsewhere in the loop.
-    """
-    return brought_up_to_date(showing, (*_present(session, now, known), *others), now)
-
-
-def brought_up_to_date(showing: dict[str, Showing], alarms: Iterable[Showing], now: float) -> list[Showing]:
-    """Let ``showing`` be these alarms; return what was raised or cleared."""
-    present = {alarm.key: alarm for alarm in alarms}
-    changed: list[Showing] = []
-    for key, alarm in present.items():
-        if key not in showing:
-            alarm.since = now
-            showing[key] = alarm
-            changed.append(alarm)
-        else:
-            showing[key].text, showing[key].severity, showing[key].remedy = alarm.text, alarm.severity, alarm.remedy
-    for key in [key for key in showing if key not in present]:
-        gone = showing.pop(key)
-        changed.append(Showing(key, "info", f"Over: {gone.text}"))
-    return changed
-
-
-def _present(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Showing]:
+def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
+    """Yield the alarm conditions that hold now."""
     core = session.core
     if now - session.clone_at < CLONE_SHOWN_S:
         alive = core.clone_near()
-        yield Showing(
-            "clone",
-            "critical",
+        yield Alarm(
+            "clone", "critical",
             "Another machine with this gateway's identity is alive: this gateway takes nothing over while it is heard."
             if alive
             else "Another machine uses this gateway's identity.",
             "Was this disk copied? Run `flask cluster leave --force` on the copy and join it anew.",
         )
     if core.terms.used_up():
-        yield Showing(
-            "terms",
-            "critical",
+        yield Alarm(
+            "terms", "critical",
             "The numbers of reigns are used up: no fail-over is possible any more.",
             "Take both gateways out of the cluster and form it anew: the numbers begin anew then.",
         )
     away = core.restart.peer_away() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.peer_fresh()
     if away:
-        yield Showing(
-            "restart",
-            "warning",
+        yield Alarm(
+            "restart", "warning",
             f"{core.plan.peer_name}'s agent is being restarted: it is waited for.",
             "Nothing needs to be done: if it is not back in time, this gateway takes over."
             if core.role is Role.PASSIVE
@@ -124,25 +71,22 @@ def _present(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator
         yield from _arbiter_alarms(core, now)
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
-            yield Showing(
-                f"conflict_{name}",
-                "critical",
+            yield Alarm(
+                f"conflict_{name}", "critical",
                 f"Another device ({port.conflict_mac.hex(':')}) uses a virtual IP on {name}.",
                 "Find the device with this MAC and give it another address.",
             )
         if not port.carrier and name not in session.missing:
-            yield Showing(f"carrier_{name}", "critical", f"Port {name} has no cable or carrier.", "Check its cable.")
+            yield Alarm(f"carrier_{name}", "critical", f"Port {name} has no cable or carrier.", "Check its cable.")
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
-            yield Showing(
-                f"unseen_{name}",
-                "critical",
+            yield Alarm(
+                f"unseen_{name}", "critical",
                 f"The virtual IP is not seen on {name} by the other gateway.",
                 "Check the switch and the VLAN of this gateway's port.",
             )
     for name in session.missing:
-        yield Showing(
-            f"missing_{name}",
-            "critical",
+        yield Alarm(
+            f"missing_{name}", "critical",
             f"This gateway has no port {name}: its networks and IP aliases are not there while this one is active.",
             "Make the port on this gateway, under the same name as on the other one.",
         )
@@ -150,64 +94,58 @@ def _present(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator
     if refused := session.lease.refused:
         device, address = min(refused)
         more = f" and {len(refused) - 1} more" if len(refused) > 1 else ""
-        yield Showing(
-            "refused",
-            "critical",
+        yield Alarm(
+            "refused", "critical",
             f"This gateway's kernel refuses {address}{more}: {refused[device, address].why}.",
             "Look on both gateways whether IPv6, for example, is turned off on a port.",
         )
     if stray := session.reconciler.lasting_stray(now):
-        yield Showing(
-            "stray",
-            "critical",
+        yield Alarm(
+            "stray", "critical",
             f"Something on this gateway sets the shared address {stray} again and again: both gateways may answer.",
             "Take the address out of this gateway's own network settings and scripts.",
         )
     if session.lease.route_problem and core.role is Role.ACTIVE:
-        yield Showing(
+        yield Alarm(
             "routes", "critical", f"Shared routes: {session.lease.route_problem}.", "Look at their routers' addresses."
         )
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
-        yield Showing(
-            "reference",
-            "warning",
+        yield Alarm(
+            "reference", "warning",
             "No reference address answers.",
             "Check the upstream router and the reference addresses in the advanced settings.",
         )
     if Cause(CauseKind.DISK) in core.health.causes:
-        yield Showing("disk", "warning", "The disk is nearly full.", "Free some space on this gateway.")
+        yield Alarm("disk", "warning", "The disk is nearly full.", "Free some space on this gateway.")
     if Cause(CauseKind.DATABASE) in core.health.causes:
-        yield Showing("database", "critical", "The database does not answer.", "Check PostgreSQL on this gateway.")
+        yield Alarm("database", "critical", "The database does not answer.", "Check PostgreSQL on this gateway.")
     yield from _data_alarms(session, now)
     yield from _stale_alarms(core, known)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
-        yield Showing(
-            "hold",
-            "critical",
+        yield Alarm(
+            "hold", "critical",
             f"This gateway {_phase_text(core)}.",
             "Check the cables between the two gateways; nothing needs to be switched by hand.",
         )
 
 
-def _arbiter_alarms(core: Core, now: float) -> Iterator[Showing]:
+def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
     peer, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
-        yield Showing(
-            "arbiter_differs",
-            "warning",
+        yield Alarm(
+            "arbiter_differs", "warning",
             f"The two gateways use the arbiter differently: {ARBITER_WORDS[core.arbiter.use]} here, "
             f"{ARBITER_WORDS[peer.arbiter]} on {core.plan.peer_name}.",
             "Set HSMX_CLUSTER_ARBITER on both gateways or on neither, and HSMX_CLUSTER_ARBITER_REQUIRED alike.",
         )
 
 
-def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Showing]:
+def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = session.core
     down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
-        yield Showing(
-            "peer",
-            "critical",
+        yield Alarm(
+            "peer", "critical",
             f"{core.plan.peer_name} is not heard on any path: a fail-over is not possible.",
             f"Check whether {core.plan.peer_name} is powered on and its agent runs, then its cables.",
         )
@@ -216,56 +154,51 @@ def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Showing]:
     if core.peer_at is None or now - core.peer_at > most_s / 2 or now - core.contact_since <= most_s:
         return  # it goes or comes as a whole: what each path has to say is not known yet
     for name in down:
-        yield Showing(
-            f"path_{name}",
-            "warning",
+        yield Alarm(
+            f"path_{name}", "warning",
             f"No heartbeats over {name}; the other paths work.",
             f"Check the cable of port {core.paths[name].path.port} on both gateways.",
         )
     for name, path in core.paths.items():
         loss = path.loss_percent(core.plan.timing.interval_s)
         if name not in down and loss > LOSS_ALARM_PERCENT:
-            yield Showing(
-                f"loss_{name}",
-                "warning",
+            yield Alarm(
+                f"loss_{name}", "warning",
                 f"{loss:.0f} % of the heartbeats over {name} are lost.",
                 "Check cable and switch port.",
             )
 
 
-def _data_alarms(session: NodeRuntime, now: float) -> Iterator[Showing]:
+def _data_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = session.core
     since = degraded_since(core)
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
     being_filled = heard and not session.database.follower.get("filled", True)
     if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
-        yield Showing(
-            "degraded",
-            "critical",
+        yield Alarm(
+            "degraded", "critical",
             f"Writes are confirmed by this gateway only: {core.plan.peer_name} does not have them yet.",
             f"Nothing, if {core.plan.peer_name} is just coming back: this ends by itself. Else open the "
             f"cluster settings of {core.plan.peer_name} and look at its data.",
         )
 
 
-def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Showing]:
+def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
     peer = core.plan.peer_name
     since = known.in_step_at[:16].replace("T", " ")
     older = f"older than {since} UTC" if since else f"older than that of {peer}"
     if core.passive.waits_for_data():
         wait_s = core.plan.timing.stale_wait_s
-        yield Showing(
-            "stale_wait",
-            "critical",
+        yield Alarm(
+            "stale_wait", "critical",
             f"This gateway has started alone and does not serve yet: its data may be {older}.",
             f"Switch {peer} on. "
             + ("Else allow this gateway to serve, in the advanced settings." if wait_s == NEVER else
                "If it stays away, this gateway serves by itself."),
         )  # fmt: skip
     elif core.role is Role.ACTIVE and core.behind:
-        yield Showing(
-            "stale",
-            "critical",
+        yield Alarm(
+            "stale", "critical",
             f"This gateway serves, but its data may be {older}: {peer} may have written on.",
             f"Switch {peer} on: what it alone has is then kept in quarantine, and can be made again here.",
         )
@@ -288,7 +221,7 @@ def _state(core: Core, path: PathEvidence, now: float) -> str:
 
 def snapshot(
     session: NodeRuntime | None,
-    showing: dict[str, Showing],
+    registry: AlarmRegistry,
     maintenance_left_s: int | None,
     dropped: int,
     known: DataFreshness,
@@ -336,7 +269,7 @@ def snapshot(
         "paths": [_path(session, path, now) for path in core.paths.values()],
         "virtual_ips": [_virtual_ip(session, vip, now) for vip in session.membership.settings.virtual_ips],
         "router_advertisements": session.advertiser.as_dicts(now),
-        "alarms": [one.as_dict(now) for one in showing.values()],
+        "alarms": registry.as_dicts(now),
         "readiness": _readiness(core, now),
         "preference": _preference(core),
         "data": _data(session, now, known),

@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
 
+from ..alarms import Alarm, AlarmRegistry
 from ..errors import Finding
 from ..heartbeat import topology
 from ..linux.clock import boot_time_s
@@ -327,22 +328,20 @@ class ManagersWatch:
     """Looks again every minute, for the alarms and the list of jobs."""
 
     def __init__(self) -> None:
-        self._findings: dict[str, tuple[Finding, float]] = {}
+        self.registry = AlarmRegistry(unique="text")  # several findings can have one key
 
     def look(self, settings: Settings | None) -> str:
         """Look, and return in words what else configures the network."""
         if settings is None:
-            self._findings.clear()
+            self.registry.clear()
             return "not in a cluster"
         managers, now = managers_of(settings), boot_time_s()
         found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        findings = {one.text: one for one in found}
-        self._findings = {text: (one, self._findings.get(text, (one, now))[1]) for text, one in findings.items()}
+        self.registry.update((Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found), now)
         return "; ".join(_words(one) for one in managers) or "nothing else configures the network"
 
-    def alarms(self) -> list[tuple[Finding, float]]:
-        """Return what was found last, each with the boot time since which it was, s."""
-        return list(self._findings.values())
+    def alarms(self) -> list[Alarm]:
+        return self.registry.raised()
 
 
 def _words(one: OtherManager) -> str:

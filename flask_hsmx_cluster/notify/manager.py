@@ -16,13 +16,14 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
 from ..agent.workers import SenderProcess
+from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from . import policy
 from .config import Target
 from .message import Message, Notice, clean
-from .policy import Alarm, Limits, TargetState
+from .policy import Limits, TargetState
 from .state import StateFile
 
 #: Alarms that both gateways raise for one cause, by the beginning of their keys: they are told once.
@@ -66,7 +67,7 @@ Json = dict[str, Any]
 # What there is to tell: alarms and events of this gateway, and which of them are the other gateway's as well.
 
 
-def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gateway: str) -> dict[str, Alarm]:
+def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gateway: str) -> dict[str, Notice]:
     """Return alarms of an answer to ``status`` by their identity.
 
     :param node: id of the gateway that raises them; ``other``: of the other one; empty if there is none.
@@ -78,7 +79,7 @@ def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gat
         key = clean(row["key"])
         severity = "critical" if row["severity"] == "critical" else "warning"
         ident = identity(key, node, other)
-        found[ident] = Alarm(ident, key, gateway, severity, clean(row["text"]), clean(row["remedy"]))
+        found[ident] = Notice("raised", ident, key, gateway, severity, clean(row["text"]), clean(row["remedy"]))
     return found
 
 
@@ -105,19 +106,16 @@ def events(rows: Iterable[Mapping[str, Any]], gateway: str) -> list[Notice]:
     ]  # fmt: skip
 
 
-def not_ready(status: Mapping[str, Any]) -> dict[str, Any] | None:
+def not_ready(status: Mapping[str, Any]) -> Alarm | None:
     """Return the alarm that a fail-over would not work, if it would not and no other alarm says so."""
     told = any(one["severity"] == "critical" for one in status["alarms"]) or status["node"]["maintenance_left_s"]
     if status["node"]["role"] != "active" or status["peer"] is None or status["readiness"]["ready"] or told:
         return None
     if status["peer"].get("maintenance"):
         return None
-    return {
-        "key": "not_ready",
-        "severity": "warning",
-        "text": "A fail-over would not work now: " + " ".join(status["readiness"]["reasons"]),
-        "remedy": "Look at the page Network / Cluster settings.",
-    }
+    reasons = " ".join(status["readiness"]["reasons"])
+    return Alarm("not_ready", "warning", f"A fail-over would not work now: {reasons}",
+                 "Look at the page Network / Cluster settings.")  # fmt: skip
 
 
 class NotifyManager:
@@ -139,10 +137,10 @@ class NotifyManager:
         self._events: list[Notice] = []
         self._recorded = -1
         self._taken: dict[str, None] = {}
-        self._told: tuple[float, str, dict[str, Alarm]] | None = None
-        self._handed: tuple[float, list[Alarm]] = (0.0, [])
+        self._told: tuple[float, str, dict[str, Notice]] | None = None
+        self._handed: tuple[float, list[Notice]] = (0.0, [])
         self._started_at = self._in_step_at = boot_time_s()
-        self._not_ready_since: float | None = None
+        self._not_ready = AlarmRegistry()
         self.speaks = False
         exchange.handle("news", self._on_news)
 
@@ -198,15 +196,12 @@ class NotifyManager:
                 voice.flaw, voice.next_at = "", 0.0
         self._matched = targets
 
-    def _own_alarms(self, status: Json) -> dict[str, Alarm]:
+    def _own_alarms(self, status: Json) -> dict[str, Notice]:
         now, rows = boot_time_s(), list(status["alarms"])
         unready = not_ready(status)
-        if unready is None:
-            self._not_ready_since = None
-        else:
-            self._not_ready_since = now if self._not_ready_since is None else self._not_ready_since
-            if now - self._not_ready_since >= NOT_READY_S:
-                rows.append(unready)
+        self._not_ready.update([unready] if unready else [], now)
+        if unready and self._not_ready.age_s(unready.key, now) >= NOT_READY_S:
+            rows.append(unready.as_dict())
         other = status["peer"]["id"] if status["peer"] else ""
         return collect_alarms(rows, self._cluster.node_id, other, self._cluster.config.node_name)
 
@@ -228,7 +223,7 @@ class NotifyManager:
 
     # -- the active one ---------------------------------------------------------------------------------------
 
-    def _speak(self, targets: dict[str, Target], own: dict[str, Alarm], status: Json, now: float) -> None:
+    def _speak(self, targets: dict[str, Target], own: dict[str, Notice], status: Json, now: float) -> None:
         told, unseen = self._others_alarms(status, now)
         heard, wall = {**told, **own}, _wall()
         grace = now - self._started_at < policy.GRACE_S
@@ -244,7 +239,7 @@ class NotifyManager:
                 self._begin(name, target, due, wall)
         self._events = []
 
-    def _others_alarms(self, status: Json, now: float) -> tuple[dict[str, Alarm], set[str]]:
+    def _others_alarms(self, status: Json, now: float) -> tuple[dict[str, Notice], set[str]]:
         """Return what the other gateway has told, and its id if nothing is known of its alarms at present."""
         peer = status["peer"]["id"] if status["peer"] else ""
         if self._told is not None and self._told[1] == peer and now - self._told[0] < TOLD_LASTS_S:
@@ -297,7 +292,7 @@ class NotifyManager:
         peer = status["peer"]
         return status["node"]["role"] != "active" and peer is not None and peer["role"] == "active"
 
-    def _hand_over(self, own: dict[str, Alarm]) -> bool:
+    def _hand_over(self, own: dict[str, Notice]) -> bool:
         """Tell the active gateway what there is, and learn what it has told; False if it cannot be told."""
         now, alarms = boot_time_s(), list(own.values())
         with self._lock:
@@ -309,7 +304,8 @@ class NotifyManager:
             return True
         try:
             answer = self._exchange.ask(
-                "news", timeout_s=3.0, alarms=[vars(one) for one in alarms], events=[one.as_dict() for one in events],
+                "news", timeout_s=3.0, events=[one.as_dict() for one in events],
+                alarms=[{key: getattr(alarm, key) for key in ("ident", "gateway", *Alarm._fields)} for alarm in alarms],
                 waiting={name: [one.as_dict() for one in news] for name, news in waiting.items()},
             )  # fmt: skip
             ledgers = dict(answer["told"])
@@ -397,14 +393,14 @@ class NotifyManager:
                 for name, voice in self._voices().items()
             ]
 
-    def alarms(self) -> list[tuple[str, str, str, str]]:
-        """Return which targets are not reached, or only in part: key, severity, text, remedy."""
+    def alarms(self) -> list[Alarm]:
+        """Return which targets are not reached, or only in part."""
         with self._lock:
             return [
-                (f"notify_{name}", "warning",
-                 f"{name} is not told of alarms: {voice.error}" if voice.failures >= FAILURES_SHOWN
-                 else f"Alarms may not reach every recipient of {name}: {voice.flaw}",
-                 "Test it on the page Notifications.")
+                Alarm(f"notify_{name}", "warning",
+                      f"{name} is not told of alarms: {voice.error}" if voice.failures >= FAILURES_SHOWN
+                      else f"Alarms may not reach every recipient of {name}: {voice.flaw}",
+                      "Test it on the page Notifications.")
                 for name, voice in self._voices().items() if voice.failures >= FAILURES_SHOWN or voice.flaw
             ]  # fmt: skip
 

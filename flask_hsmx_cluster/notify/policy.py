@@ -30,21 +30,6 @@ MOST_PUT_OFF = 20
 
 
 @dataclass(frozen=True)
-class Alarm:
-    """An alarm as it is at present.
-
-    :param ident: which one it is, alike on both gateways; that of one gateway ends with ``@`` and its id.
-    """
-
-    ident: str
-    key: str
-    gateway: str
-    severity: str
-    text: str
-    remedy: str = ""
-
-
-@dataclass(frozen=True)
 class Limits:
     """What a target is told.
 
@@ -105,7 +90,7 @@ class TargetState:
     # -- listening --------------------------------------------------------------------------------------------
 
     def hear(
-        self, alarms: Mapping[str, Alarm], now: float, wall: str, limits: Limits, *,
+        self, alarms: Mapping[str, Notice], now: float, wall: str, limits: Limits, *,
         unseen: Collection[str] = (), gone: Collection[str] = (), grace: bool = False,
     ) -> None:  # fmt: skip
         """Take note of the alarms that there are.
@@ -135,7 +120,7 @@ class TargetState:
                 self._wait(one, now)
         self._bound(now)
 
-    def _there(self, alarm: Alarm, now: float, wall: str, limits: Limits) -> None:
+    def _there(self, alarm: Notice, now: float, wall: str, limits: Limits) -> None:
         said, ident = self.said.get(alarm.ident), alarm.ident
         if said is None:
             return self._say("raised", alarm, now, wall) if self._has_room(alarm) else None
@@ -175,10 +160,8 @@ class TargetState:
             else:
                 del self.said[ident]
 
-    def _say(self, kind: str, alarm: Alarm, now: float, wall: str, times: int = 1) -> None:
-        news = Notice(
-            kind, alarm.ident, alarm.key, alarm.gateway, alarm.severity, alarm.text, alarm.remedy, wall, times
-        )
+    def _say(self, kind: str, alarm: Notice, now: float, wall: str, times: int = 1) -> None:
+        news = replace(alarm, kind=kind, at=wall, times=times)
         self.said[alarm.ident] = AlarmHistory(news, now)
         for at, one in enumerate(self.waiting):
             if one.ident == alarm.ident and one.kind == "raised":
@@ -198,7 +181,7 @@ class TargetState:
             self.waiting.remove(least)
             self.dropped += 1
 
-    def _has_room(self, alarm: Alarm) -> bool:
+    def _has_room(self, alarm: Notice) -> bool:
         """Return whether one more alarm can be remembered; the first that is over makes room, a critical one has it."""
         if len(self.said) >= MOST_SAID and alarm.severity != "critical":
             past = next((ident for ident, said in self.said.items() if not said.open and ident not in self.present), "")

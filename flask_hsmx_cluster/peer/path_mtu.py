@@ -17,9 +17,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ..agent.alarms import Alarm
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from ..settings.values import whole
 from .rpc import PeerRPC
@@ -185,7 +185,7 @@ class PathMtu:
         """Return an alarm for each path that drops large packets."""
         with self._lock:
             return [
-                (
+                Alarm(
                     f"mtu_{name}", "warning", f"Large packets are lost over {name}. {' '.join(losses)}",
                     f"Give port {probe.port} the same MTU on both gateways, and let every switch between them pass "
                     "that size. Or lower the MTU on both to what arrives.",

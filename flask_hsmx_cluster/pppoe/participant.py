@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from ..alarms import Alarm
 from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
@@ -228,7 +229,7 @@ class PPPoE:
             now = boot_time_s()
             return {
                 "connections": [self._shown(line, now) for line in self._lines.values()],
-                "alarms": [alarm for line in self._lines.values() for alarm in self._alarms(line, now)],
+                "alarms": [alarm.as_dict() for line in self._lines.values() for alarm in self._alarms(line, now)],
             }
 
     # -- the thread --------------------------------------------------------------------------------------------
@@ -326,16 +327,15 @@ class PPPoE:
             "mac": told.own_mac if told else "",
         }
 
-    def _alarms(self, line: Dialler, now: float) -> Iterator[dict[str, str]]:
+    def _alarms(self, line: Dialler, now: float) -> Iterator[Alarm]:
         if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > PATIENCE_S):
             return
-        yield {
-            "key": f"pppoe_{line.connection.name}",
-            "severity": "critical" if line.connection.default_route else "warning",
-            "text": f"PPPoE connection {line.connection.name} is down. {line.fault}".strip(),
-            "remedy": "Correct user name and password." if line.refused else
-                      f"Check the line at {line.connection.port} and the modem. It is dialled again by itself.",
-        }
+        yield Alarm(
+            f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
+            f"PPPoE connection {line.connection.name} is down. {line.fault}".strip(),
+            "Correct user name and password." if line.refused else
+            f"Check the line at {line.connection.port} and the modem. It is dialled again by itself.",
+        )
 
     def _state(self, line: Dialler, now: float) -> tuple[str, str]:
         if line.pppd is not None:

@@ -15,6 +15,7 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
 from ..agent.workers import look
+from ..alarms import Alarm
 from ..errors import ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
@@ -47,22 +48,20 @@ UNSEEN_ALARM_S = 120.0
 # What is shown of certificates and renewals: the verb ``renewal``, and alarms. Pure.
 
 
-def of_data(alarms: Iterable[Mapping[str, Any]]) -> Iterator[Finding]:
+def of_data(alarms: Iterable[Alarm]) -> Iterator[Finding]:
     """Yield which alarms of the shared database speak against a fail-over during an upgrade.
 
     That only one of the two shares a table is what an upgrade may bring, and ends with it: the others go on.
     """
-    for one in alarms:
-        key = str(one["key"]).removeprefix("peer_")
+    for alarm in alarms:
+        key = alarm.key.removeprefix("peer_")
         if key.startswith(_OF_TABLES):
-            blocking = one["severity"] == "critical" and key != "scopes_differ"
-            yield Finding("renewal_tables", str(one["text"]), str(one["remedy"]), blocking=blocking)
+            blocking = alarm.severity == "critical" and key != "scopes_differ"
+            yield Finding("renewal_tables", alarm.text, alarm.remedy, blocking=blocking)
 
 
-def alarms(
-    own: GatewayFacts, peer: GatewayFacts | None, unseen: str, now: float
-) -> Iterator[tuple[str, str, str, str]]:
-    """Yield key, severity, text and remedy of what is wrong with certificates.
+def alarms(own: GatewayFacts, peer: GatewayFacts | None, unseen: str, now: float) -> Iterator[Alarm]:
+    """Yield the alarms of both certificates.
 
     :param unseen: why this gateway's is not seen, if that lasts.
     :param now: s since 1970.
@@ -70,10 +69,10 @@ def alarms(
     for key, facts in (("certificate", own), ("peer_certificate", peer)):
         seen = facts.certificate if facts else None
         if facts is not None and seen is not None and (severity := seen.severity(now)) is not None:
-            yield key, severity, f"The certificate of {facts.name} {_ends(seen, now)}", _REMEDY
+            yield Alarm(key, severity, f"The certificate of {facts.name} {_ends(seen, now)}", _REMEDY)
     if unseen:
-        yield ("certificate_unseen", "warning", f"{own.name} shows no certificate: {unseen}.",
-               "See whether its web server runs, and whether HSMX_CLUSTER_HTTPS names its port.")  # fmt: skip
+        yield Alarm("certificate_unseen", "warning", f"{own.name} shows no certificate: {unseen}.",
+                    "See whether its web server runs, and whether HSMX_CLUSTER_HTTPS names its port.")  # fmt: skip
 
 
 def _ends(seen: Certificate, now: float) -> str:
@@ -154,13 +153,13 @@ def _now(facts: GatewayFacts | None, since: float | None, now: float) -> Json:
 class RenewalManager:
     """Looks, tells, remembers.
 
-    :param data_alarms: the alarms of the shared database, as the verb ``status`` shows them.
+    :param data_alarms: the alarms of the shared database.
     :param soon: has the job run now.
     :param see: reads a certificate from the wire; replaced in tests.
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, data_alarms: Callable[[], list[Json]],
+        self, cluster: Cluster, exchange: PeerRPC, data_alarms: Callable[[], list[Alarm]],
         soon: Callable[[str], None], see: Callable[[str], Certificate] = look,
     ) -> None:  # fmt: skip
         self._cluster, self._exchange, self._data_alarms, self._soon, self._see = (
@@ -403,8 +402,7 @@ class RenewalManager:
             ages[self._told[0].node_id] = self._told[1]
         return status(guide, found, checks, facts, ages, active, self._cluster.node_id, now)
 
-    def alarms(self) -> list[tuple[str, str, str, str]]:
-        """Return what is wrong with either certificate: key, severity, text, remedy."""
+    def alarms(self) -> list[Alarm]:
         since_s = boot_time_s() - self._unseen_since
         unseen = self._problem if self._problem and since_s >= UNSEEN_ALARM_S else ""
         return list(alarms(self.own(), self._told[0] if self._told else None, unseen, time.time()))

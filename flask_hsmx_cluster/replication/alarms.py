@@ -9,8 +9,8 @@ from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.workers import ReplicatorProcess
+from ..alarms import Alarm, AlarmRegistry
 from ..errors import RequestRefused
-from ..heartbeat.status import Showing, brought_up_to_date
 from ..linux.clock import boot_time_s
 from . import preflight
 from .scope import Scope
@@ -93,9 +93,9 @@ class DataChecks:
         self._watch = ApplyWatch()
         self._shown: dict[str, Any] = {}
         self._trouble: _Trouble | None = None
-        self._differ: Showing | None = None
-        self._told: list[Showing] = []
-        self._showing: dict[str, Showing] = {}
+        self._differ: Alarm | None = None
+        self._told: list[Alarm] = []
+        self.registry = AlarmRegistry(cluster.store.record)
         self._problem_since: float | None = None
         self._asked_why = float("-inf")
         self.last_told: list[dict[str, Any]] = []  #: which of our alarms the other gateway was told last
@@ -141,7 +141,7 @@ class DataChecks:
         """Take note of what the other gateway tells of its declarations and of its troubles."""
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
-        self._differ = None if found is None else Showing(
+        self._differ = None if found is None else Alarm(
             "scopes_differ", "critical", found.text, f"{self._older()} Restart its agent then. "
             "`flask cluster coverage` shows what is declared. Tables that both share go on.")
         self.peer_troubled(facts["alarms"])
@@ -150,7 +150,7 @@ class DataChecks:
         """Take note of the other gateway's alarms."""
         _own, peer = self._names()
         self._told = [
-            Showing(f"peer_{one['key']}", one["severity"], f"{peer} tells: {one['text']}", one["remedy"])
+            Alarm(f"peer_{one['key']}", one["severity"], f"{peer} tells: {one['text']}", one["remedy"])
             for one in alarms
         ]
 
@@ -174,36 +174,33 @@ class DataChecks:
         since = self._problem_since if self._problem_since is not None else now
         self._problem_since = since if problem else None
         lasting = problem if now - since >= PROBLEM_ALARM_S else None
-        for one in brought_up_to_date(self._showing, self._present(lasting), now):
-            self._cluster.store.record(f"alarm_{one.key}", one.severity, one.text)
+        self.registry.update(self._present(lasting), now)
 
     def alarms(self) -> list[dict[str, Any]]:
         """Return the alarms as the verb ``status`` shows them."""
-        now = boot_time_s()
-        return [one.as_dict(now) for one in list(self._showing.values())]
+        return self.registry.as_dicts(boot_time_s())
 
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return what the other gateway's page shows, too: what it does not know by itself."""
-        keys = ("key", "severity", "text", "remedy")
-        own = [one for one in self.alarms() if not one["key"].startswith("peer_") and one["key"] != "scopes_differ"]
-        return [{key: one[key] for key in keys} for one in own][:8]
+        return [alarm.as_dict() for alarm in self.registry.raised()
+                if not alarm.key.startswith("peer_") and alarm.key != "scopes_differ"][:8]  # fmt: skip
 
     def forget(self) -> None:
         """This gateway has left its cluster."""
         self._shown, self._trouble = {}, None
         self.peer_silent(gone=True)
-        self._showing.clear()
+        self.registry.clear()
 
-    def _present(self, problem: tuple[str, str] | None) -> Iterator[Showing]:
+    def _present(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
         own, peer = self._names()
         if problem:
-            yield Showing("data_problem", "critical", f"The data of {own} is not kept: {problem[0]}", problem[1])
+            yield Alarm("data_problem", "critical", f"The data of {own} is not kept: {problem[0]}", problem[1])
             return
         role = self._cluster.role()
         findings = self._shown.get("checks", {}).get("findings", [])
         findings = [one for one in findings if role == "passive" or not one["key"].startswith("schema_")]
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
-            yield Showing(
+            yield Alarm(
                 "not_following", "critical", f"{own} does not follow {peer}: {self._trouble.error}",
                 self._trouble.remedy or "It is tried again by itself; see whether PostgreSQL runs on both gateways.")
         if self._watch.stopped:
@@ -213,10 +210,10 @@ class DataChecks:
             yield self._differ
         yield from self._told
 
-    def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Showing:
+    def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
         """Say why nothing is applied: PostgreSQL's own words, and the difference that explains them."""
         if not self._watch.failing:
-            return Showing(
+            return Alarm(
                 "apply_stopped", "critical", f"{own} gets no changes from {peer}: no worker of PostgreSQL follows it.",
                 f"See whether PostgreSQL runs on {peer}, then the cables of the links; {peer} keeps the changes.")
         words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
@@ -224,7 +221,7 @@ class DataChecks:
         because.sort(key=lambda one: not one["blocking"])
         reason = f" {because[0]['text']}" if because else ""
         logged = f" PostgreSQL says: {words}." if words else ""
-        return Showing(
+        return Alarm(
             "apply_stopped", "critical",
             f"{own} cannot store what comes from {peer}, and falls behind. {peer} keeps it for {own}.{logged}{reason}",
             because[0]["remedy"] if because else
@@ -247,16 +244,16 @@ class DataChecks:
         return f"Upgrade {older}: {own_name} runs firmware {own}, {peer_name} runs {peer}."
 
 
-def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Showing]:
+def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
     kinds: dict[str, list[dict[str, Any]]] = {}
     for one in findings:
         kinds.setdefault(one["key"], []).append(one)
     for key, same in kinds.items():
         more = f" And {len(same) - 1} more of this kind." if len(same) > 1 else ""
-        severity: Any = "critical" if any(one["blocking"] for one in same) else "warning"
+        severity = "critical" if any(one["blocking"] for one in same) else "warning"
         text = same[0]["text"] if own in same[0]["text"] else f"{own}: {same[0]['text']}"
-        yield Showing(key, severity, text + more, same[0]["remedy"])
+        yield Alarm(key, severity, text + more, same[0]["remedy"])
 
 
 def _version(text: str) -> tuple[tuple[int, str], ...]:

@@ -132,6 +132,7 @@ class ReplicationManager:
         self._unseen: ClusterError | None = None
         self._scope = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
         self._checks = DataChecks(cluster, link, lambda: self._scope)
+        self.registry = self._checks.registry
         self._facts_at = float("-inf")
         self._when_shared: Callable[[], None] = lambda: None
         self._renewed = 0  # the number of the last check whose findings were acted on

@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux import nftables
 from ..linux.nftables import Address
@@ -212,14 +213,15 @@ class ConnectionTracking:
         alarms, problem = [], self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
             text = f"conntrackd does not run ({problem.message}): guests' connections break at a fail-over."
-            alarms.append({"key": "conntrack", "severity": "warning", "text": text, "remedy": problem.remedy})
+            alarms.append(Alarm("conntrack", "warning", text, problem.remedy))
         elif state == "running" and self._no_events:
             text = "The kernel reports no connections to conntrackd: guests' connections break at a fail-over."
             remedy = "Set the sysctl net.netfilter.nf_conntrack_events to 1."
-            alarms.append({"key": "conntrack_events", "severity": "warning", "text": text, "remedy": remedy})
+            alarms.append(Alarm("conntrack_events", "warning", text, remedy))
         return {
             "state": state, "active": self._active, "problem": problem.message, "remedy": problem.remedy,
-            "entries": dict(self._entries), "last_commit": self._commit, "alarms": alarms,
+            "entries": dict(self._entries), "last_commit": self._commit,
+            "alarms": [alarm.as_dict() for alarm in alarms],
             "hears": self._reception.hears, "silent": self._reception.silent(),
         }  # fmt: skip
 

@@ -11,9 +11,9 @@ from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused
 from ..firewall.rules import CONNTRACKD
-from ..heartbeat.status import Showing, brought_up_to_date
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from .participant_config import CABLES
@@ -52,22 +52,22 @@ class ConntrackReport:
         raise RequestRefused("The report on conntrackd cannot be read.", "Are both gateways up to date?")
 
 
-def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Showing | None:
+def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
     """Return the worst that is wrong between two gateways.
 
     :param there: None: the other one does not tell. It may send no probes either, so single links are not judged.
     """
     remedy = f"Open {CONNTRACKD}/udp between the gateways on the sync and the backup link, in both directions."
     if there is not None and not there.runs:
-        return Showing("conntrack_sync", "warning", f"conntrackd does not run on {peer}: {_BREAK}",
-                       f"Run `flask cluster services` on {peer}. Is conntrackd installed and switched on?")  # fmt: skip
+        return Alarm("conntrack_sync", "warning", f"conntrackd does not run on {peer}: {_BREAK}",
+                     f"Run `flask cluster services` on {peer}. Is conntrackd installed and switched on?")  # fmt: skip
     ways = [(f"from {peer} to {name}", here), (f"from {name} to {peer}", there or ConntrackReport())]
     if lost := [way for way, report in ways if not report.hears]:
         text = f"conntrackd's messages {' and '.join(lost)} do not arrive: {_BREAK}"
-        return Showing("conntrack_sync", "warning", text, remedy if there else f"{remedy} Does it run on {peer}?")
+        return Alarm("conntrack_sync", "warning", text, remedy if there else f"{remedy} Does it run on {peer}?")
     if there and (blocked := [f"on the {kind} link {way}" for way, report in ways for kind in report.blocked]):
         text = f"conntrackd is blocked {' and '.join(blocked)}: guests' connections depend on the other link."
-        return Showing("conntrack_link", "warning", text, remedy)
+        return Alarm("conntrack_link", "warning", text, remedy)
     return None
 
 
@@ -81,8 +81,8 @@ class ConntrackMonitor:
         self._cluster, self._exchange, self._shown = cluster, exchange, shown
         self._there = ConntrackReport()
         self._told_at = self._refused_at = float("-inf")
-        self._suspected: dict[str, Showing] = {}
-        self._showing: dict[str, Showing] = {}
+        self._suspected = AlarmRegistry()
+        self.registry = AlarmRegistry(cluster.store.record)
         exchange.handle("conntrack_report", self._on_report)
 
     def periodic_jobs(self) -> Periodic:
@@ -92,18 +92,16 @@ class ConntrackMonitor:
     def look(self) -> str:
         """Bring the alarms up to date."""
         found, now = self._fault(), boot_time_s()
-        brought_up_to_date(self._suspected, [found] if found else [], now)
-        lasting = [found] if found and now - self._suspected[found.key].since >= ALARM_AFTER_S else []
-        for one in brought_up_to_date(self._showing, lasting, now):
-            self._cluster.store.record(f"alarm_{one.key}", one.severity, one.text)
+        self._suspected.update([found] if found else [], now)
+        lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
+        self.registry.update(lasting, now)
         return found.text if found else "nothing is missed"
 
     def alarms(self) -> list[dict[str, Any]]:
         """Return the alarms, as the verb ``status`` shows them."""
-        now = boot_time_s()
-        return [one.as_dict(now) for one in list(self._showing.values())]
+        return self.registry.as_dicts(boot_time_s())
 
-    def _fault(self) -> Showing | None:
+    def _fault(self) -> Alarm | None:
         here = self._report()
         if not here.runs or here == self._there == ConntrackReport():  # one that does not run has an alarm of its own
             return None

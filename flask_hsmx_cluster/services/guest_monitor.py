@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..alarms import Alarm
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..heartbeat.status import Showing
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from .config import GuestCheck
@@ -120,19 +120,19 @@ class GuestMonitor:
         return [{"key": f"guests_{name}", "text": f"the check {name} fails", "moves": False}
                 for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
 
-    def alarms(self) -> Iterator[Showing]:
+    def alarms(self) -> Iterator[Alarm]:
         theirs = self._theirs
         found = faults(self._rows(active=True), theirs)
         for name, fault in found.items():
             check = self._checks[name]
             why = why_stay(check, found, theirs)
             then = f"There is no fail-over: {why}." if why else "A fail-over is tried if this lasts."
-            yield Showing(f"guests_{name}", "critical", f"Guests are not served ({name}): {fault['problem']}",
-                          f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
+            yield Alarm(f"guests_{name}", "critical", f"Guests are not served ({name}): {fault['problem']}",
+                        f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
         for name, row in self._rows(active=False).items():
             if row["standby"]["state"] == "bad":
                 text = f"This gateway could not serve guests after a fail-over ({name}): {row['standby']['problem']}"
-                yield Showing(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
+                yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
 
     def _round_s(self, name: str) -> float:
         """Return the time in which both gateways have asked anew: one meets a common fault, or its end, first."""

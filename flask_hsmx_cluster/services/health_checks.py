@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from .config import Check, check_from
@@ -66,8 +67,8 @@ class Checks:
     def status(self) -> dict[str, Any]:
         now = boot_time_s()
         return {"checks": [self._as_dict(check, now) for check in self._checks], "alarms": [
-            {"key": f"check_{check.name}", "severity": "critical" if check.moves_role else "warning",
-             "text": f"Check {check.name} fails on this gateway: {found.problem}", "remedy": found.remedy}
+            Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning",
+                  f"Check {check.name} fails on this gateway: {found.problem}", found.remedy).as_dict()
             for check in self._checks if (found := self._found.get(check.name)) and found.problem
         ]}  # fmt: skip
 

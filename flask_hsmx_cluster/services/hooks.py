@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
+from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
@@ -156,12 +157,12 @@ class Runner:
             self._gone_at = boot_time_s()
         self.ready, self._socket = False, None
 
-    def alarms(self) -> list[dict[str, str]]:
-        """Return the alarm, in the form in which participants show theirs, if the app cannot be loaded."""
+    def alarms(self) -> list[Alarm]:
+        """Return the alarm if the app cannot be loaded."""
         if not self.needed or self.ready or boot_time_s() - self._gone_at < LOAD_MOST_S:
             return []
         text = "The app is not loaded: its hooks and checks are not called"
-        return [{"key": "hooks_app", "severity": "critical", "text": text, "remedy": f"{_SEE} It is tried again."}]
+        return [Alarm("hooks_app", "critical", text, f"{_SEE} It is tried again.")]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Hand its answers to those who wait for them. The first one says that the app is loaded."""
@@ -248,19 +249,18 @@ class Hooks:
         return {
             "ready": self._runner.ready or not self._runner.needed,
             "hooks": [self._as_dict(hook, now) for hook in list(self._hooks)],
-            "alarms": [*self._runner.alarms(), *self._alarms(now)],
+            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
         }
 
-    def _alarms(self, now: float) -> Iterator[dict[str, str]]:
+    def _alarms(self, now: float) -> Iterator[Alarm]:
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < SHOWN_S:
-                yield {
-                    "key": f"hook_{hook.step}_{hook.name}",
-                    "severity": "warning",
-                    "text": f"Hook {hook.name} ({hook.step}) failed when the role changed: {outcome.error.message}",
-                    "remedy": f"{outcome.error.remedy} Shown until it works, for a day at most.",
-                }
+                yield Alarm(
+                    f"hook_{hook.step}_{hook.name}", "warning",
+                    f"Hook {hook.name} ({hook.step}) failed when the role changed: {outcome.error.message}",
+                    f"{outcome.error.remedy} Shown until it works, for a day at most.",
+                )
 
     def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
         outcome = self._outcomes.get((hook.step, hook.name))

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from .config import Argv, Service, service_from
@@ -178,7 +179,8 @@ class FirmwareServices:
 
     def status(self) -> dict[str, Any]:
         shown = [one.as_dict(self._wanted(one)) for one in list(self._all)]
-        return {"services": shown, "alarms": [alarm for one in list(self._all) for alarm in self._alarms(one)]}
+        alarms = [alarm.as_dict() for one in list(self._all) for alarm in self._alarms(one)]
+        return {"services": shown, "alarms": alarms}
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
@@ -268,12 +270,12 @@ class FirmwareServices:
         if failed:
             raise CommandFailed(" ".join(failed), "It is tried again by itself.")
 
-    def _alarms(self, one: Managed) -> list[dict[str, str]]:
+    def _alarms(self, one: Managed) -> list[Alarm]:
         wanted, name, problem = self._wanted(one), one.service.name, one.problem
         if (stale := one.stale) and one.runs:
             text = f"Service {name} could not be refreshed, so guests may have to log in again: {stale.message}"
             remedy = f"{stale.remedy} It is tried again by itself."
-            return [{"key": f"service_{name}", "severity": "critical", "text": text, "remedy": remedy}]
+            return [Alarm(f"service_{name}", "critical", text, remedy)]
         if problem is None or (one.runs is wanted and one.failures < 2):
             return []
         if one.runs and wanted:
@@ -284,4 +286,4 @@ class FirmwareServices:
             text = f"Service {name} still runs on the passive gateway: {problem.message}"
         severity = "warning" if one.runs and wanted else "critical"
         remedy = f"{problem.remedy} It is tried again by itself.".strip()
-        return [{"key": f"service_{name}", "severity": severity, "text": text, "remedy": remedy}]
+        return [Alarm(f"service_{name}", severity, text, remedy)]

@@ -10,9 +10,9 @@ from typing import Any
 
 from ..agent.cluster import Cluster
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm, AlarmRegistry
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..heartbeat.status import Showing, brought_up_to_date
 from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient, ServicesProcess
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
@@ -61,7 +61,7 @@ class ServicesManager:
         self._conntrack_absent = False
         self._answered_at = boot_time_s()
         self._problem: ClusterError | None = None
-        self._showing: dict[str, Showing] = {}
+        self.registry = AlarmRegistry(cluster.store.record)
         self._guests: GuestMonitor | None = None
 
     def watch_guests(self, exchange: PeerRPC) -> None:
@@ -215,25 +215,23 @@ class ServicesManager:
 
     def alarms(self) -> list[dict[str, Any]]:
         """Return the alarms, as the verb ``status`` shows them."""
-        now = boot_time_s()
-        return [one.as_dict(now) for one in list(self._showing.values())]
+        return self.registry.as_dicts(boot_time_s())
 
     def _update_alarms(self) -> None:
-        for one in brought_up_to_date(self._showing, self._present(), boot_time_s()):
-            self._cluster.store.record(f"alarm_{one.key}", one.severity, one.text)
+        self.registry.update(self._present(), boot_time_s())
 
-    def _present(self) -> Iterator[Showing]:
+    def _present(self) -> Iterator[Alarm]:
         problem = self._problem
         if problem and self._hand.follow:
             name = self._cluster.config.node_name
-            yield Showing("services", "critical", f"Services of {name} do not follow its role: {problem.message}",
-                          problem.remedy)  # fmt: skip
+            yield Alarm("services", "critical", f"Services of {name} do not follow its role: {problem.message}",
+                        problem.remedy)  # fmt: skip
         if self._conntrack_absent and conntrack_has_gone(self._cluster):
-            yield Showing("conntrack", "warning",
-                          "conntrackd is no longer installed: guests' connections break at a fail-over.",
-                          "Install it: apt-get install conntrackd. It is used as soon as it is there.")  # fmt: skip
+            yield Alarm("conntrack", "warning",
+                        "conntrackd is no longer installed: guests' connections break at a fail-over.",
+                        "Install it: apt-get install conntrackd. It is used as soon as it is there.")  # fmt: skip
         if self._guests:
             yield from self._guests.alarms()
         for shown in self._shown.get("participants", {}).values():
             for one in shown.get("alarms", ()):
-                yield Showing(one["key"], one["severity"], one["text"], one["remedy"])
+                yield Alarm(one["key"], one["severity"], one["text"], one["remedy"])

@@ -5,18 +5,28 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.agent import api
-from flask_hsmx_cluster.agent.alarms import Ages
+from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
 
 
 def test_each_alarm_has_its_own_age_and_begins_anew() -> None:
-    ages = Ages()
+    ages = AlarmRegistry()
 
     def at(now: float, *keys: str) -> list[float]:
-        return [one["since_s"] for one in ages.shown([(key, "warning", str(now), "") for key in keys], now)]
+        ages.update([Alarm(key, "warning", str(now)) for key in keys], now)
+        shown = {alarm["key"]: alarm["since_s"] for alarm in ages.as_dicts(now)}
+        return [shown[key] for key in sorted(shown)]
 
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
+
+
+def test_begin_and_end_are_recorded_once() -> None:
+    events: list[tuple[str, ...]] = []
+    registry = AlarmRegistry(lambda *event: events.append(event))
+    for alarms in ([Alarm("disk", "warning", "Low.")], [Alarm("disk", "critical", "Full.")], [], []):
+        registry.update(alarms, 0.0)
+    assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
 def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import ANSWER_MOST, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
@@ -33,7 +34,7 @@ from flask_hsmx_cluster.decision.model import (
 )
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.status import Showing, alarms, snapshot
+from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, ArbiterProcess
 from tests.etcd import Authority
 from tests.unit.heartbeat.test_status import NOW, session_of
@@ -554,8 +555,7 @@ def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
 @pytest.mark.parametrize("theirs", ArbiterUse)
 @pytest.mark.parametrize("ours", ArbiterUse)
 def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterUse) -> None:
-    showing: dict[str, Showing] = {}
-    alarms(session_of(cluster_core(ours, theirs)), showing, NOW, DataFreshness())
+    showing = {alarm.key: alarm for alarm in alarms(session_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
     assert ("arbiter_differs" in showing) is (ours is not theirs)
 
 
@@ -567,6 +567,6 @@ def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterU
 def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase, core.arbiter.word = Phase.WAITING, word
-    shown = snapshot(session_of(core), {}, None, 0, DataFreshness())
+    shown = snapshot(session_of(core), AlarmRegistry(), None, 0, DataFreshness())
     assert said in shown["node"]["phase_text"]
     assert shown["arbiter"] == (word.name.lower() if word else None)

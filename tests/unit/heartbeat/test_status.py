@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
-from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, Showing, alarms, snapshot
+from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapshot
 from flask_hsmx_cluster.linux import clock
 from flask_hsmx_cluster.linux.address_lease import KernelRefusal
 
@@ -47,25 +48,23 @@ def session_of(core: Core) -> Any:
 
 
 def data_alarms(session: Any, now: float) -> dict[str, str]:
-    showing: dict[str, Showing] = {}
-    alarms(session, showing, now, DataFreshness())
+    showing = {alarm.key: alarm for alarm in alarms(session, now, DataFreshness())}
     assert all(one.remedy for one in showing.values())
     return {key: one.severity for key, one in showing.items() if key == "degraded"}
 
 
 def data_at(session: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(clock, "boot_time_s", lambda: now)
-    return snapshot(session, {}, None, 0, DataFreshness())["data"]
+    return snapshot(session, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
 def showing_of(
     session: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
-) -> tuple[dict[str, Showing], Any]:
+) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
     monkeypatch.setattr(clock, "boot_time_s", lambda: now)
-    showing: dict[str, Showing] = {}
-    alarms(session, showing, now, known)
-    return showing, snapshot(session, {}, None, 0, known)["data"]
+    showing = {alarm.key: alarm for alarm in alarms(session, now, known)}
+    return showing, snapshot(session, AlarmRegistry(), None, 0, known)["data"]
 
 
 def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,8 +122,8 @@ def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data
 
 
 def test_a_gateway_outside_a_cluster_has_the_same_keys() -> None:
-    shown = snapshot(session_of(writing_core()), {}, None, 0, DataFreshness())["data"]
-    assert snapshot(None, {}, None, 0, DataFreshness())["data"].keys() == shown.keys()
+    shown = snapshot(session_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
+    assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == shown.keys()
 
 
 def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,6 +133,6 @@ def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.Mo
     ]
     session.lease.refused[2, "2001:db8::100"] = KernelRefusal("Permission denied", 3)
     monkeypatch.setattr(clock, "boot_time_s", lambda: NOW)
-    v4, v6 = snapshot(session, {}, None, 0, DataFreshness())["virtual_ips"]
+    v4, v6 = snapshot(session, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
     assert (v4["held"], v4["reading"]) == (True, "held")
     assert (v6["held"], v6["reading"]) == (False, "refused") and "Permission denied" in v6["text"]

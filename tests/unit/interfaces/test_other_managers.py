@@ -190,9 +190,10 @@ def test_the_watch_tells_since_when_and_forgets_what_was_mended(monkeypatch: pyt
     monkeypatch.setattr(other_managers, "managers_of", lambda _settings: there)
     watch, wanted = ManagersWatch(), from_dict(settings_of_one())
     assert "manages lan0" in watch.look(wanted)
-    before = watch.alarms()
+    before = watch.registry.as_dicts(1e9)
+    monkeypatch.setattr(other_managers, "boot_time_s", lambda: 1e9)
     watch.look(wanted)
-    assert watch.alarms() == before and before[0][0].key == "port_managed"
+    assert watch.registry.as_dicts(1e9) == before and before[0]["key"] == "port_managed"
     there.clear()
     assert watch.look(wanted) == "nothing else configures the network" and watch.alarms() == []
     assert watch.look(None) == "not in a cluster"

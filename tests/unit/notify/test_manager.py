@@ -322,7 +322,7 @@ def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so(
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }  # fmt: skip
     found = not_ready(status)
-    assert found is not None and "The passive gateway is not healthy." in found["text"]
+    assert found is not None and "The passive gateway is not healthy." in found.text
     assert not_ready({**status, "alarms": [{"severity": "critical"}]}) is None
     assert not_ready({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
     assert not_ready({**status, "peer": {"maintenance": True}}) is None

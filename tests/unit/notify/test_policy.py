@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
+from functools import partial
 
 import pytest
 
@@ -15,15 +16,15 @@ from flask_hsmx_cluster.notify.policy import (
     MOST_WAITING,
     RETRY_S,
     SETTLE_S,
-    Alarm,
     Limits,
     TargetState,
 )
 
+alarm = partial(Notice, "raised")
 LIMITS = Limits("warning", 1800.0, 86400.0)
-DISK = Alarm("disk@a", "disk", "gateway-a", "warning", "The disk is nearly full.", "Free some space.")
-PATH = Alarm("path_sync", "path_sync", "gateway-a", "warning", "No heartbeats over sync.", "Check its cable.")
-DEAD = Alarm("peer@a", "peer", "gateway-a", "critical", "gateway-b is not heard.", "Is it powered on?")
+DISK = alarm("disk@a", "disk", "gateway-a", "warning", "The disk is nearly full.", "Free some space.")
+PATH = alarm("path_sync", "path_sync", "gateway-a", "warning", "No heartbeats over sync.", "Check its cable.")
+DEAD = alarm("peer@a", "peer", "gateway-a", "critical", "gateway-b is not heard.", "Is it powered on?")
 
 
 @dataclass
@@ -35,7 +36,7 @@ class Listener:
     got: list[list[str]] = field(default_factory=list)
     answers: bool = True
 
-    def run(self, seconds: float, *alarms: Alarm, limits: Limits = LIMITS, **options: object) -> list[list[str]]:
+    def run(self, seconds: float, *alarms: Notice, limits: Limits = LIMITS, **options: object) -> list[list[str]]:
         """Let time pass with these alarms; return the messages that came meanwhile, as kind and key."""
         before, end = len(self.got), self.now + seconds
         step = max(1.0, seconds / 2000)
@@ -66,8 +67,8 @@ def test_an_alarm_is_told_once_and_its_end_once(target: Listener) -> None:
 def test_what_comes_together_is_told_together_and_a_storm_in_few_messages(target: Listener) -> None:
     assert target.run(60, DISK, PATH) == [["raised disk", "raised path_sync"]]
     for count in range(60):  # another alarm each second
-        target.run(1, *(Alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(count)), DISK, PATH)
-    target.run(60, *(Alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(60)), DISK, PATH)
+        target.run(1, *(alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(count)), DISK, PATH)
+    target.run(60, *(alarm(f"x{number}", f"x{number}", "a", "warning", "x") for number in range(60)), DISK, PATH)
     assert len(target.got) <= 2 + 120 / BETWEEN_S
     assert sum(map(len, target.got)) == 62
 
@@ -75,7 +76,7 @@ def test_what_comes_together_is_told_together_and_a_storm_in_few_messages(target
 def test_of_a_thousand_alarms_none_is_told_again_and_again_and_a_critical_one_is_told_all_the_same(
     target: Listener,
 ) -> None:
-    many = [Alarm(f"x{number}@a", f"x{number}", "a", "warning", "x") for number in range(MOST_SAID + 100)]
+    many = [alarm(f"x{number}@a", f"x{number}", "a", "warning", "x") for number in range(MOST_SAID + 100)]
     assert sum(map(len, target.run(300, *many))) <= MOST_SAID
     assert target.run(300, *many) == []
     assert target.run(60, *many, DEAD) == [["raised peer"]]
@@ -106,7 +107,7 @@ def test_a_reminder_comes_while_it_lasts_unless_none_is_wanted(target: Listener)
 
 def test_one_that_becomes_critical_is_told_at_once(target: Listener) -> None:
     target.run(60, DISK)
-    worse = Alarm(DISK.ident, "disk", "gateway-a", "critical", "The disk is full.")
+    worse = alarm(DISK.ident, "disk", "gateway-a", "critical", "The disk is full.")
     assert target.run(60, worse) == [["raised disk"]]
 
 
@@ -116,10 +117,10 @@ def test_one_that_is_over_before_it_was_told_is_told_as_such(target: Listener) -
 
 
 @pytest.mark.parametrize(
-    ("then", "told"), [((), "over disk"), ((Alarm(DISK.ident, "disk", "a", "critical", "Full."),), "raised disk")]
+    ("then", "told"), [((), "over disk"), ((alarm(DISK.ident, "disk", "a", "critical", "Full."),), "raised disk")]
 )
 def test_what_changes_while_a_slow_server_takes_the_message_is_told(
-    target: Listener, then: tuple[Alarm, ...], told: str
+    target: Listener, then: tuple[Notice, ...], told: str
 ) -> None:
     target.run(1, DISK)
     on_its_way = tuple(target.voice.waiting)

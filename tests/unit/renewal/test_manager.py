@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from tests.unit.gateways import FakeHot, Gateway, World, in_memory, without_real_links
@@ -157,7 +158,7 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
 
 def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [alarm])
+    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     with pytest.raises(RequestRefused, match="B lacks a column") as refused:
         world.a.service.failover()
@@ -171,7 +172,7 @@ def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
 ) -> None:
     """The other gateway gets it after the fail-over, and not before."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [alarm])
+    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     assert world.a.service.failover()["to"] == "B"
 
