@@ -256,8 +256,8 @@ def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
 
 def test_every_finding_is_in_the_table() -> None:
     root = Path(checks.__file__).parents[1]
-    sources = [path for path in root.rglob("*.py")  # findings of the database and of the machine have their own pages
-               if path.parent.name not in ("replication", "installation")
+    elsewhere = {"replication", "installation", "web", "web.py"}  # their findings are no part of preflight
+    sources = [path for path in root.rglob("*.py") if not elsewhere & set(path.relative_to(root).parts)
                or path.stem in ("table_schema", "preflight", "manager", "alarms")]
     used = {key for source in sources for key in re.findall(r'Finding\(\s*"(\w+)"', source.read_text())}
     table = (root.parent / "docs" / "preflight.md").read_text()
