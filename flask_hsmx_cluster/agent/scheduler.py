@@ -2,10 +2,10 @@
 
 An interval trigger follows the wall clock: a step of -5 s gave 5.1 s of silence, one of +10 days kept it busy
 for more than 10 s (measured with APScheduler 3.11). So a periodic job asks for its next run when it ends, and all
-are armed anew after a step of the clock.
+are re-armed after a step of the clock.
 
-APScheduler counts a run as ended a moment after the job has asked for the next one. If it were to see to it that a job
-runs once at a time, it would drop that next run, and the job with it; so that is seen to here.
+APScheduler counts a run as ended a moment after the job has asked for the next one. Its ``max_instances`` would drop
+that next run, so this module keeps a job from running twice at once.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any
 
 from apscheduler.executors.pool import ThreadPoolExecutor
 from apscheduler.schedulers.background import BackgroundScheduler
-from apscheduler.triggers.date import DateTrigger
+from apscheduler.triggers.interval import IntervalTrigger
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
@@ -30,7 +30,7 @@ from ..logs import Trouble
 log = logging.getLogger(__name__)
 #: Threads for jobs: the heartbeat has one for itself.
 THREADS = 4
-#: Threads for what must not wait for the others: they may all be waiting for a database that stands still.
+#: Threads for urgent jobs: all others may be waiting for a stalled database.
 THREADS_APART = 2
 #: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
 PERIOD_UNKNOWN_S = 5.0
@@ -51,7 +51,7 @@ class JobState:
 
     :ivar next_run: None while it runs.
     :ivar again: it runs once more as soon as it has ended.
-    :ivar trouble: says in the log that it fails, and that it does no more.
+    :ivar trouble: logs its failure and its recovery, once each.
     """
 
     name: str
@@ -61,7 +61,6 @@ class JobState:
     next_run: float | None = None
     took_s: float | None = None
     result: str = "has not run yet"
-    executor: str = "default"
     again: bool = False
     trouble: Trouble = field(init=False)
 
@@ -105,7 +104,10 @@ class Jobs:
         :param apart: it does not wait for a thread that other jobs use.
         """
         with self._lock:
-            state = self._states[name] = JobState(name, period_s, work, executor="apart" if apart else "default")
+            state = self._states[name] = JobState(name, period_s, work)
+            # The trigger only keeps the job in the scheduler: moving a job costs less than adding one for each run.
+            self._scheduler.add_job(self._run, IntervalTrigger(days=365, timezone=UTC), args=(state,), id=name,
+                                    name=name, replace_existing=True, executor="apart" if apart else "default")
             self._arm(state, 0.0)
 
     def soon(self, name: str) -> None:
@@ -120,9 +122,7 @@ class Jobs:
                 self._arm(state, 0.0)
 
     def rearm(self) -> None:
-        """Arm every job that waits for its time anew, for the same time: the wall clock, by which the scheduler waits,
-        was set.
-        """
+        """Re-arm each waiting job for the same boot time, after a step of the wall clock."""
         with self._lock:
             for state in self._states.values():
                 if state.next_run is not None:
@@ -143,15 +143,15 @@ class Jobs:
         ]
 
     def let_end(self) -> None:
-        """Stop arming jobs: what they work with ends, and that those that still run fail is not said."""
+        """Stop arming jobs, and stop logging their failures: the agent is shutting down."""
         with self._lock:
             self._stopping = True
 
     def stop(self) -> None:
         """Stop arming jobs and end the scheduler; running ones are not waited for."""
         self.let_end()
-        # A scheduler that is shut down amid its round does not find the job any more that it has just begun. Paused it
-        # begins no other round, and the question waits for the end of this one.
+        # A shutdown during the scheduler's round loses the job that it has just begun. The pause prevents another
+        # round, and get_jobs() waits for the end of this one.
         self._scheduler.pause()
         self._scheduler.get_jobs()
         self._scheduler.shutdown(wait=False)
@@ -160,15 +160,11 @@ class Jobs:
         if self._stopping:
             return
         state.next_run = boot_time_s() + delay_s
-        at = datetime.now(UTC) + timedelta(seconds=delay_s)
-        self._scheduler.add_job(
-            self._run, DateTrigger(at), args=(state,), id=state.name, name=state.name, replace_existing=True,
-            executor=state.executor,
-        )  # fmt: skip
+        self._scheduler.modify_job(state.name, next_run_time=datetime.now(UTC) + timedelta(seconds=delay_s))
 
     def _run(self, state: JobState) -> None:
         with self._lock:
-            if state.next_run is None:  # it was armed anew while it waited for a thread, and has got two
+            if state.next_run is None:  # it was re-armed while it waited for a thread, and has got two
                 return
             state.last_run, state.next_run, state.again = boot_time_s(), None, False
         pause_s = PERIOD_UNKNOWN_S
