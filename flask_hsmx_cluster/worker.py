@@ -1,7 +1,7 @@
 """The base of every worker process: its command line, and its socket to the agent, with one JSON line a message.
 
-A child of the agent has two. On the *prompt* one comes what a fail-over waits for, in its order; the *patient* one
-carries all else. A closed line says that the other end has gone. (The agent's end is :mod:`.agent.workers`.)
+A worker has two sockets. The *prompt* one carries the requests that a failover waits for, in order. The *patient* one
+carries all others. A closed socket means that the other end has gone. The agent's end is :mod:`.agent.workers`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from . import logs
 from .errors import ClusterError
 
 log = logging.getLogger(__name__)
-#: Descriptors of the two sockets and the log level, in a child's environment.
+#: Descriptors of the two sockets and the log level, in a worker's environment.
 DESCRIPTORS, LOG_LEVEL = "HSMX_AGENT_FDS", logs.LEVEL
-#: Longest line either way, bytes; a child sends none that is longer.
+#: Longest line either way, bytes; a worker sends none that is longer.
 LONGEST_LINE = 4 * 1024 * 1024
 #: ``-m`` looks into the present directory first: a firmware's own ``code.py`` or ``queue.py`` would be taken for
 #: Python's. A package that is not installed may be found there only.
@@ -29,7 +29,7 @@ _INSTALLED = Path(__file__).parents[1].name in ("site-packages", "dist-packages"
 
 
 class AgentSocket:
-    """A child's end of one socket to the agent. Any thread may write; one reads."""
+    """A worker's end of one socket to the agent. Any thread may write; one reads."""
 
     def __init__(self, descriptor: int) -> None:
         self._socket = socket.socket(fileno=descriptor)
@@ -54,8 +54,8 @@ class AgentSocket:
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))
             why = ClusterError("The answer is too long.", "Ask for less.")
-            told = {"id": message.get("id"), "verb": message.get("verb"), "ok": False, "error": why.as_dict()}
-            line = json.dumps(told).encode()
+            reply = {"id": message.get("id"), "verb": message.get("verb"), "ok": False, "error": why.as_dict()}
+            line = json.dumps(reply).encode()
         with self._lock:
             self._socket.sendall(line + b"\n")
 
@@ -71,9 +71,6 @@ def lines_to_agent() -> tuple[AgentSocket, AgentSocket]:
         sys.exit("This process is started by the agent.")
     prompt, patient = (AgentSocket(int(part)) for part in given)
     return prompt, patient
-
-
-# How a module of this package is started as a process of its own.
 
 
 def command(module: str) -> list[str]:

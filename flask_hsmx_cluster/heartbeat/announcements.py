@@ -23,7 +23,7 @@ FULL_S = 0.005
 
 @dataclass(frozen=True)
 class PortFrames:
-    """What is sent on one port.
+    """The frames of one port.
 
     :param addresses: for each virtual IP and network its frames.
     :param probes: ask for the addresses by which the port is watched.
@@ -48,10 +48,10 @@ class FrameBook:
 
         :raises NetworkError: scapy could not build them.
         """
-        new = [one for one in dict.fromkeys(requests) if one not in self._known]
+        new = [request for request in dict.fromkeys(requests) if request not in self._known]
         if new:
             self._known.update(zip(new, build_frames(new), strict=True))
-        return [self._known[one] for one in requests]
+        return [self._known[request] for request in requests]
 
     def build(self, membership: Membership, ports: dict[str, Port]) -> dict[str, PortFrames]:
         """Return the frames of every port with a shared address, or with a reference in its networks.
@@ -66,17 +66,17 @@ class FrameBook:
             if name not in ports:
                 continue
             ask = _Requests(membership, ports[name])
-            few = [ask.frames(one) for one in by_port.get(name, ()) if not one.alias]
-            many = [ask.frames(one) for one in by_port.get(name, ()) if one.alias]
-            probes = [ask.frames(one) for one in watched.get(name, ())]
-            references = [FrameRequest(one, ports[name].mac) for one in asked.get(name, ())]
+            few = [ask.frames(shared) for shared in by_port.get(name, ()) if not shared.alias]
+            many = [ask.frames(shared) for shared in by_port.get(name, ()) if shared.alias]
+            probes = [ask.frames(shared) for shared in watched.get(name, ())]
+            references = [FrameRequest(address, ports[name].mac) for address in asked.get(name, ())]
             wanted[name] = (few, probes, references, many)
-        self.frames([one for groups in wanted.values() for group in groups for one in group])
+        self.frames([request for groups in wanted.values() for group in groups for request in group])
         return {
             name: PortFrames(
                 self.frames(few),
-                [one.probe for one in self.frames(probes)],
-                [one.probe for one in self.frames(references)],
+                [built.probe for built in self.frames(probes)],
+                [built.probe for built in self.frames(references)],
                 self.frames(many),
             )
             for name, (few, probes, references, many) in wanted.items()
@@ -89,20 +89,14 @@ class _Requests:
     def __init__(self, membership: Membership, port: Port) -> None:
         self._membership, self._port = membership, port
         self._virtual = topology.virtual_mac_of(membership.settings, port.name)
-        # Guests who are told that their router is none forget it; where it is advertised, the advertisement says so.
+        # A neighbour advertisement without the router flag makes guests forget their router.
         advertised = port.name in topology.advertised_of(membership.settings)
         self._router = advertised or bool(forwards(port.name, 6))
 
-    def frames(self, one: topology.PlannedAddress) -> FrameRequest:
-        mac = self._virtual if one.virtual_mac else self._port.mac
-        router = one.address.version == 6 and self._router
-        return FrameRequest(str(one.address.ip), mac, router, self._port.mac)
-
-
-# Announces shared addresses: the few at once, many aliases in small portions between two turns of the loop.
-# A switch or wireless controller that is flooded drops frames, or disables the port (rule 12), and the loop must not
-# miss a heartbeat. So the aliases go out a portion at a time, first each one's first form, so that the last of a
-# thousand is not behind the second form of all others.
+    def frames(self, shared: topology.PlannedAddress) -> FrameRequest:
+        mac = self._virtual if shared.virtual_mac else self._port.mac
+        router = shared.address.version == 6 and self._router
+        return FrameRequest(str(shared.address.ip), mac, router, self._port.mac)
 
 
 class Sender(Protocol):
@@ -114,7 +108,11 @@ class Sender(Protocol):
 
 
 class Announcer:
-    """What is still to be announced. Lives on the loop's thread."""
+    """The queue of announcements, on the loop's thread.
+
+    A flooded switch drops frames or disables the port (hard case ``announcements``), and the loop must not miss a
+    heartbeat. So aliases go out in portions, and each alias gets its first frame before any gets its second.
+    """
 
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
@@ -128,16 +126,16 @@ class Announcer:
         """Announce virtual IPs and networks now, and aliases from now on.
 
         :param frames: by port.
-        :param neighbours: MACs that are told by unicast, too, by port.
+        :param neighbours: MACs that also get a unicast frame, by port.
         :param again: a repetition: aliases take their time.
         """
-        for port, one in frames.items():
-            for built in one.addresses:
+        for port, of_port in frames.items():
+            for built in of_port.addresses:
                 for frame in built.announcements:
                     self._sender.send(port, frame)
                 for mac in neighbours.get(port, ()):
                     self._sender.send(port, mac + built.announcements[-1][6:])
-        aliases = [(port, built.announcements) for port, one in frames.items() for built in one.aliases]
+        aliases = [(port, built.announcements) for port, of_port in frames.items() for built in of_port.aliases]
         if again and self._waiting:
             return  # the first round is not over yet
         forms = max((len(announcements) for _port, announcements in aliases), default=0)

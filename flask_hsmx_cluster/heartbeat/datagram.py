@@ -6,13 +6,14 @@ recording of an earlier run is worth nothing. The same challenge tells a recordi
 machine that uses our own node id at this moment. Layout (big endian)::
 
     "HX" version key_id cluster:8 sender:16 incarnation:8 counter:8 path:1 challenge:8 response:8 echo:8 echo_age_us:4
-    kind role motive flags term:8 reign:16 lease_left_ms:4 position:8 revision:4 causes:1 ports:1
+    kind role motive flags term:8 holder:16 lease_left_ms:4 position:8 revision:4 causes:1 ports:1
     causes x (kind port)   ports x (mac:6 flags:1)   hmac:32
 """
 
 from __future__ import annotations
 
 import hmac
+import secrets
 import struct
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Mapping
@@ -49,12 +50,11 @@ LONGEST = _HEADER.size + _BODY.size + MOST_CAUSES * _CAUSE.size + MOST_PORTS * _
 SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
 #: Send times kept per path to tell round trips.
 _RTT_RING = 64
-#: What takes longer than this is no round trip but a stall, s.
+#: A longer round trip counts as a stall, s.
 _RTT_MOST_S = 0.25
-_MAGIC = b"HXD"
-_ANSWER = struct.Struct("!3sB8s8s")
-_SIZE = _ANSWER.size + 32
-#: It is said at most this often on a path, s: a recording of old heartbeats must not make us flood the network.
+_EVICTION_MAGIC = b"HXD"
+_EVICTION = struct.Struct("!3sB8s8s")
+#: Least time between eviction notices on a path, s: replayed heartbeats must not make us flood the network.
 EVERY_S = 1.0
 
 
@@ -121,7 +121,7 @@ def is_signed(data: bytes, key: bytes) -> bool:
 
 
 def origin(data: bytes) -> tuple[int, bytes, bytes] | None:
-    """Return what a heartbeat says of itself, unchecked: key id, cluster, incarnation. None: it is no heartbeat."""
+    """Return a heartbeat's unverified key id, cluster and incarnation; None for other data."""
     if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
         return None
     _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(data)
@@ -134,7 +134,7 @@ def path_tag(kind: str, port_index: int = 0) -> int:
 
 
 class Codec:
-    """Signs what goes out, checks what comes in.
+    """Signs outgoing heartbeats, and verifies incoming ones.
 
     :param cluster: 8 bytes that tell clusters apart, in the clear.
     :param node: own node id, 16 bytes.
@@ -214,20 +214,8 @@ class Codec:
     def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
             return DropReason.MALFORMED
-        (
-            _magic,
-            version,
-            key_id,
-            cluster,
-            sender,
-            incarnation,
-            counter,
-            path_tag_,
-            challenge,
-            response,
-            echo,
-            echo_age_us,
-        ) = _HEADER.unpack_from(data)
+        (_magic, version, key_id, cluster, sender, incarnation, counter, path_tag_, challenge, response, echo,
+         echo_age_us) = _HEADER.unpack_from(data)  # fmt: skip
         if version != VERSION:
             return DropReason.VERSION
         if cluster != self.cluster:
@@ -280,8 +268,6 @@ class Challenges:
     """Draws the random bytes of challenges; in its own class so that a simulation can hand in its own."""
 
     def draw(self) -> bytes:
-        import secrets
-
         return secrets.token_bytes(8)
 
 
@@ -336,7 +322,9 @@ def _pack_body(beat: Heartbeat) -> bytes:
 
 @lru_cache(maxsize=8)  # a volley brings the same body over every path; only signed bodies get here
 def _parse_body(body: bytes) -> Heartbeat | None:
-    (kind, role, motive, flags, term, reign, lease_left_ms, position, revision, causes, ports) = _BODY.unpack_from(body)
+    (kind, role, motive, flags, term, holder, lease_left_ms, position, revision, causes, ports) = _BODY.unpack_from(
+        body
+    )
     start = _BODY.size
     if term > MOST_TERM or causes > MOST_CAUSES or ports > MOST_PORTS:
         return None
@@ -347,7 +335,7 @@ def _parse_body(body: bytes) -> Heartbeat | None:
             kind=MessageType(kind),
             role=Role(role),
             motive=HandoverReason(motive),
-            term=Term(term, reign.hex() if any(reign) else ""),
+            term=Term(term, holder.hex() if any(holder) else ""),
             listening=bool(flags & _LISTENING),
             maintenance=bool(flags & _MAINTENANCE),
             served=bool(flags & _SERVED),
@@ -386,15 +374,13 @@ def _parse_body(body: bytes) -> Heartbeat | None:
         return None
 
 
-# A gateway that was replaced is told so wherever its heartbeats are heard: it signs with a key that is retired.
-# It may have no other way to find out: a new gateway has its place on the cables. The answer is signed with the retired
-# key, too, as only a gateway does that has a newer one, and is for the run of the agent that is heard: a recording of
-# it is worth nothing later. Layout::
-#     "HXD" key_id cluster:8 incarnation:8 hmac:32
-
-
 class EvictionNotice:
-    """Says it to others, and hears it.
+    """Answers the heartbeats of a replaced gateway, which signs with a retired key, and recognises such answers.
+
+    That gateway may have no other way to find out: a new one has its cables. The notice is signed with the retired
+    key. It names the incarnation that was heard, so it cannot be replayed later. Layout::
+
+        "HXD" key_id cluster:8 incarnation:8 hmac:32
 
     :param cluster: 8 bytes that tell clusters apart, in the clear.
     :param keys: the keys in force, key id to secret.
@@ -403,15 +389,15 @@ class EvictionNotice:
 
     def __init__(self, cluster: bytes, keys: Mapping[int, bytes], retired: Mapping[int, bytes]) -> None:
         self._cluster, self._keys, self._retired = cluster, keys, retired
-        self._said_at: dict[str, float] = {}
+        self._sent_at: dict[str, float] = {}
 
     def answer(self, heartbeat: bytes, path: str, now: float) -> bytes | None:
-        """Return what a refused heartbeat is answered with: nothing, unless its gateway was replaced.
+        """Return the notice for a refused heartbeat; None unless its gateway was replaced.
 
         :param path: name of the path, or port, over which it came.
         :param now: boot time, s.
         """
-        if not self._retired or now - self._said_at.get(path, float("-inf")) < EVERY_S:
+        if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVERY_S:
             return None
         if (found := origin(heartbeat)) is None:
             return None
@@ -419,18 +405,18 @@ class EvictionNotice:
         key = self._retired.get(key_id)
         if key is None or cluster != self._cluster or not is_signed(heartbeat, key):
             return None
-        self._said_at[path] = now
-        said = _ANSWER.pack(_MAGIC, key_id, cluster, incarnation)
-        return said + hmac.digest(key, said, "sha256")
+        self._sent_at[path] = now
+        notice = _EVICTION.pack(_EVICTION_MAGIC, key_id, cluster, incarnation)
+        return notice + hmac.digest(key, notice, "sha256")
 
     def heard(self, data: bytes, incarnation: bytes) -> bool:
         """Return whether a refused datagram says that the cluster goes on without this gateway.
 
         :param incarnation: of this run of the agent, 8 bytes.
         """
-        if len(data) != _SIZE:
+        if len(data) != _EVICTION.size + _MAC_SIZE:
             return False
-        magic, key_id, cluster, run = _ANSWER.unpack_from(data)
+        magic, key_id, cluster, run = _EVICTION.unpack_from(data)
         key = self._keys.get(key_id)
-        for_us = (magic, cluster, run) == (_MAGIC, self._cluster, incarnation)
+        for_us = (magic, cluster, run) == (_EVICTION_MAGIC, self._cluster, incarnation)
         return for_us and key is not None and is_signed(data, key)

@@ -1,4 +1,4 @@
-"""What the agent's threads do with ports and devices outside of the heartbeat loop, over sockets of their own."""
+"""Reads ports, makes virtual MAC devices and probes addresses, outside of the loop and over separate sockets."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .announcements import FrameBook
 from .topology import Membership
 
 #: Addresses asked for on a port in a second: ARP inspection disables it at 15 packets, and there are heartbeats' own
-#: questions (rule 12).
+#: questions (hard case ``announcements``).
 PROBES_PER_S = 10
 #: The last one's answer is waited for this long, s.
 LAST_ANSWER_S = 0.5
@@ -57,15 +57,17 @@ def lease_of(
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
     wanted = topology.shared_of(settings)
-    ours = {one.address.ip for one in wanted}  # a copy that a boot script has set is no own address
+    ours = {planned.address.ip for planned in wanted}  # a copy that a boot script has set is no own address
     found = {
         name: replace(port, addresses=tuple(held for held in port.addresses if held.interface.ip not in ours))
         for name, port in found.items()
     }
     shared = [
-        placed(one.address, found[one.port], devices[one.port] if one.virtual_mac else None, one.alias)
-        for one in wanted
-        if one.port in found
+        placed(
+            planned.address, found[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
+        )
+        for planned in wanted
+        if planned.port in found
     ]
     by_address = {address.interface.ip: address for address in shared}
     routes = []
@@ -95,7 +97,7 @@ def look_for_one(book: FrameBook, port: str, address: str, timeout_s: float) -> 
 
     :raises NetworkError: there is no such port, or it cannot be probed.
     """
-    found = next((one for one in ports_now() if one.name == port), None)
+    found = next((candidate for candidate in ports_now() if candidate.name == port), None)
     if found is None or not found.mac:
         raise NetworkError(f"There is no port {port} on this gateway.", "Choose one that exists.")
     frames = book.frames([FrameRequest(address, found.mac)])[0]

@@ -1,4 +1,4 @@
-"""What the loop's thread waits for: descriptors, each with its reader, and work that other threads hand it."""
+"""The loop's selector: it waits for readable descriptors, and for calls from other threads."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CALLS_PER_TURN = 8
 
 
 class LoopSilent(AgentUnavailable, TimeoutError):
-    """The waiting thread did not do what it was handed, and will not."""
+    """The loop did not run a call, and will not."""
 
 
 class LoopEnded(LoopSilent):
@@ -27,7 +27,7 @@ class LoopEnded(LoopSilent):
 
 
 class Selector:
-    """One thread waits and carries out; any may call."""
+    """One thread waits and runs the calls. Any thread may make a call."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -52,7 +52,7 @@ class Selector:
         try:
             return future.result(timeout_s)
         except TimeoutError:
-            if future.done():  # what it was handed has failed so
+            if future.done():  # the call itself has raised TimeoutError
                 raise
             future.cancel()  # its caller counts it as failed: it must not be carried out later
             raise LoopSilent(f"The agent's heartbeat had no time within {timeout_s:g} s.", "Try again.") from None
@@ -71,14 +71,14 @@ class Selector:
     # On the thread that waits ---------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Carry out nothing more: whoever calls learns that at once."""
+        """Refuse all further calls at once."""
         self._closed = True
         self._refuse_calls()
 
     def wait(self, timeout_s: float) -> list[Callable[[], None]]:
-        """Return who reads what has come in.
+        """Return the readers of the readable descriptors.
 
-        A poll that a stop signal outlasted finds nothing: then it is asked again (rule 11).
+        A poll that a stop signal outlasted finds nothing: then it is asked again (hard case ``stalls``).
         """
         ready = self._epoll.poll(timeout_s) or self._epoll.poll(0)
         return [partial(self._read, descriptor) for descriptor, _mask in ready]
@@ -106,17 +106,17 @@ class Selector:
             self.register(descriptor, reader)
 
     def register_anew(self, descriptor: int, reader: Callable[[], None]) -> None:
-        """Register what a reader reads from now on.
+        """Replace a reader's descriptor.
 
-        A child that was started again may have the descriptor of the one before, which left the poll unnoticed.
+        A restarted worker may get its predecessor's descriptor number, which has left epoll unnoticed.
         """
         self.forget(reader)
-        with contextlib.suppress(FileExistsError):  # it is the same child still
+        with contextlib.suppress(FileExistsError):  # the worker is still the same
             self.register(descriptor, reader)
 
     def forget(self, reader: Callable[[], None]) -> None:
         """Forget a reader whose descriptor was closed, and so has left the poll."""
-        self._readers = {key: one for key, one in self._readers.items() if one != reader}
+        self._readers = {key: other for key, other in self._readers.items() if other != reader}
 
     def keep_only(self, kept: Collection[int | None]) -> None:
         """Forget all descriptors but these, and the one that wakes."""
@@ -129,5 +129,5 @@ class Selector:
         os.eventfd_read(self._wakeup)
 
     def _read(self, descriptor: int) -> None:
-        if reader := self._readers.get(descriptor):  # what was read before may have ended it
+        if reader := self._readers.get(descriptor):  # an earlier reader may have removed it
             reader()

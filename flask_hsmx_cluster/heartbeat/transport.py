@@ -12,7 +12,7 @@ from ..linux.packet_socket import PortSocket
 Interface = IPv4Interface | IPv6Interface
 #: Datagrams taken from a path in one turn of the loop.
 DATAGRAMS_PER_TURN = 32
-#: So often an Ethernet heartbeat goes to the group, s: a clone of this gateway must hear it too (rule 16).
+#: Interval of multicast Ethernet heartbeats, s: a clone must hear them too (hard case ``clones``).
 GROUP_EVERY_S = 1.0
 
 
@@ -30,7 +30,7 @@ class UdpPath:
     """A heartbeat path over UDP, bound to its device and own address, connected to the peer's.
 
     Bound to the own address because after a take-over packets would else leave from the virtual IP, and the
-    peer would refuse them (rule 9).
+    peer would refuse them (hard case ``expiry``).
     """
 
     def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:
@@ -80,7 +80,7 @@ class UdpPath:
                 self.problem = str(error.strerror or error)
 
     def receive(self) -> list[bytes]:
-        """Return what has arrived, at most :data:`DATAGRAMS_PER_TURN`."""
+        """Return the waiting datagrams, at most :data:`DATAGRAMS_PER_TURN`."""
         found: list[bytes] = []
         for _ in range(DATAGRAMS_PER_TURN):
             if self._socket is None:
@@ -113,6 +113,6 @@ class EthernetPath:
             self.wire.send_heartbeat(data, self.peer_mac)
 
     def send_to_group(self, data: bytes) -> None:
-        """Send to everybody who listens."""
+        """Send to the multicast group."""
         if self.wire is not None:
             self.wire.send_heartbeat(data, None)

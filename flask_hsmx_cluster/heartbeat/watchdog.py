@@ -13,18 +13,18 @@ class Watchdog:
     """Tells systemd that the loop is alive, if systemd asked for it."""
 
     def __init__(self) -> None:
-        _tell(b"READY=1")
+        _notify(b"READY=1")
 
     def ping(self) -> None:
-        _tell(b"WATCHDOG=1")
+        _notify(b"WATCHDOG=1")
 
 
 def ending() -> None:
     """Say that the agent ends: it has the unit's stop timeout for that, and no heartbeat that systemd could watch."""
-    _tell(b"STOPPING=1\nWATCHDOG_USEC=0")
+    _notify(b"STOPPING=1\nWATCHDOG_USEC=0")
 
 
-def _tell(text: bytes) -> None:
+def _notify(text: bytes) -> None:
     if address := os.environ.get("NOTIFY_SOCKET", ""):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             try:
