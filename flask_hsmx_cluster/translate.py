@@ -10,10 +10,15 @@ from typing import Any
 
 from flask import current_app, has_request_context
 
+from .sentence import Sentence
+
 
 def gettext(text: str, /, **values: object) -> str:
-    """Return the text in the reader's language, with ``%(name)s`` filled in."""
-    found = _translated(text, lambda catalog: catalog.gettext(text))
+    """Return a text or a :class:`~.sentence.Sentence` in the reader's language, with ``%(name)s`` filled in."""
+    if isinstance(text, Sentence):
+        return gettext(text.key, **text.values)
+    found = text and _translated(text, lambda catalog: catalog.gettext(text))  # "" would find the catalog's header
+    values = {name: gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
     return found % values if values else found
 
 

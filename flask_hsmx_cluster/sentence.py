@@ -1,0 +1,101 @@
+"""The sentences of alarms, events and errors: a key and its values, which the reader's side can translate.
+
+The key is the English text with ``%(name)s`` placeholders, as in gettext. A text without values is its own key, and
+stays a plain ``str``. JSON carries the English text in its place, and the keys beside it under ``sentences``: programs
+and older gateways read only the text.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, SupportsIndex
+
+_PLACEHOLDER = re.compile(r"%(?:\((\w+)\)s|%)")
+#: Keys beyond this many characters of JSON are left out of a message; its sentences then stay English.
+MAX_KEYS_SIZE = 100_000
+#: Sentences nest this deep at most, and JSON is searched this deep for them.
+MAX_DEPTH = 8
+
+
+class Sentence(str):
+    """An English text that remembers its key and values. A value may be a sentence itself."""
+
+    key: str
+    values: dict[str, str]
+
+    def __new__(cls, key: str, /, **values: object) -> Sentence:
+        texts = {name: str(value) for name, value in values.items()}
+        self = super().__new__(cls, key % texts)
+        self.key, self.values = key, texts
+        return self
+
+    def __getnewargs_ex__(self) -> tuple[tuple[str], dict[str, str]]:
+        return (self.key,), self.values
+
+    def __str__(self) -> str:
+        return self
+
+    def __getitem__(self, index: SupportsIndex | slice) -> str:
+        part = super().__getitem__(index)
+        return self if part == self else part  # a limit of length that cuts nothing keeps the key
+
+    def strip(self, characters: str | None = None) -> str:
+        part = super().strip(characters)
+        return self if part == self else part
+
+
+def keys_in(data: object) -> dict[str, Any]:
+    """Return the key and the values of each sentence in JSON-like data, by its English text."""
+    keys, waiting = {}, [data]
+    for item in waiting:
+        if isinstance(item, Sentence):
+            keys[str(item)] = [item.key, item.values]
+            waiting += item.values.values()
+        elif isinstance(item, dict | list | tuple):
+            waiting += item.values() if isinstance(item, dict) else item
+    return keys
+
+
+def with_keys(message: dict[str, Any]) -> dict[str, Any]:
+    """Return a message with the keys of its sentences, ready for JSON."""
+    keys = keys_in(message)
+    return {**message, "sentences": keys} if keys and len(json.dumps(keys)) <= MAX_KEYS_SIZE else message
+
+
+def restored(data: Any, keys: object) -> Any:
+    """Return data from JSON with its sentences again. A key that does not spell its text is ignored."""
+    if not isinstance(keys, dict):
+        return data
+    known: dict[str, str] = {}
+
+    def visit(item: Any, depth: int) -> Any:
+        if depth > MAX_DEPTH:
+            return item
+        if isinstance(item, dict):
+            return {name: visit(value, depth + 1) for name, value in item.items()}
+        if isinstance(item, list):
+            return [visit(value, depth + 1) for value in item]
+        return known.get(item, item) if isinstance(item, str) else item
+
+    depths: dict[str, int] = {}
+    for text in sorted(keys, key=len):  # a sentence is longer than those in it
+        match keys[text]:
+            case [str(key), dict(values)] if _spells(text, key, values):
+                depths[text] = 1 + max((depths.get(value, 0) for value in values.values()), default=0)
+                if depths[text] <= MAX_DEPTH:
+                    known[text] = Sentence(key, **visit(values, 0))
+    return visit(data, 0)
+
+
+def _spells(text: str, key: str, values: Mapping[str, Any]) -> bool:
+    """Tell whether key and values make this text, without building a much longer one."""
+    names = [name for name in _PLACEHOLDER.findall(key) if name]
+    return (
+        "%" not in _PLACEHOLDER.sub("", key)
+        and values.keys() == set(names)
+        and all(isinstance(value, str) for value in values.values())
+        and sum(len(values[name]) for name in names) <= len(text)
+        and key % values == text
+    )

@@ -1,0 +1,49 @@
+"""Sentences keep key and values on their way to the reader, and stay plain English for everybody else."""
+
+import copy
+import json
+
+import pytest
+
+from flask_hsmx_cluster.errors import ChecksFailed, Finding
+from flask_hsmx_cluster.sentence import MAX_DEPTH, MAX_KEYS_SIZE, Sentence, keys_in, restored, with_keys
+
+CAUSE = Sentence("%(port)s loses %(share)s %% of its frames", port="100%(port)s", share=20)
+TEXT = Sentence("Not ready: %(why)s.", why=CAUSE)
+
+
+def test_a_sentence_is_its_english_text():
+    assert TEXT == "Not ready: 100%(port)s loses 20 % of its frames."
+
+
+def test_keys_survive_copies_and_json():
+    error = ChecksFailed([Finding("loss", str(copy.deepcopy(TEXT))[:500].strip(), "")])
+    wire = json.loads(json.dumps(with_keys({"error": error.as_dict()})))
+    assert wire["error"] == error.as_dict(), "an older reader finds the same"
+    text = restored(wire["error"], wire["sentences"])["findings"][0]["text"]
+    assert (text.key, text.values["why"].key, text.values["why"].values["share"]) == (TEXT.key, CAUSE.key, "20")
+
+
+def test_a_cut_sentence_is_plain_text():
+    assert type(TEXT[:5]) is str
+
+
+@pytest.mark.parametrize("entry", [
+    None, [], ["a b"], [1, {}], ["a %(x)s", {}], ["a %(x)s", {"x": "c"}], ["a %(x)s", {"x": ["b"]}],
+    ["%(x)999999999s", {"x": "b"}], ["a %", {}], ["a b", {"unused": ""}], ["%(x)s" * 10_000, {"x": "b" * 10_000}],
+])  # fmt: skip
+def test_a_key_that_does_not_spell_its_text_is_ignored(entry):
+    assert type(restored("a b", {"a b": entry})) is str
+
+
+def test_nesting_is_bounded():
+    text = "x"
+    for _ in range(200):
+        text = Sentence("(%(inner)s)", inner=text)
+    keys = json.loads(json.dumps(keys_in(text)))
+    assert len(keys_in(restored(list(keys), keys))) == MAX_DEPTH
+
+
+def test_too_many_keys_stay_at_home():
+    message = {"text": Sentence("Row %(row)s", row="x" * MAX_KEYS_SIZE)}
+    assert with_keys(message) == message
