@@ -14,7 +14,6 @@ import json
 import math
 import os
 import socket
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -31,88 +30,21 @@ from .errors import (
     Replaced,
     RequestRefused,
 )
+from .verbs import MAX_LINE, MAX_MAINTENANCE_S, VERBS, Verb
+
+__all__ = [
+    "MAX_FINDINGS", "MAX_LINE", "MAX_MAINTENANCE_S", "MAX_MESSAGE", "MAX_WORDS", "VERBS", "ControlClient", "Verb",
+    "error_from_dict", "read_json", "result_from_dict",
+]  # fmt: skip
 
 #: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
-#: Maintenance ends by itself after this time at most, s.
-MAX_MAINTENANCE_S = 24 * 3600
-#: Longest request or answer, bytes: it holds such a message in base64.
-MAX_LINE = 1024 * 1024
 #: Findings of an error that are taken over, and characters of a text in it.
 MAX_FINDINGS, MAX_WORDS = 200, 2000
 
 _ERRORS: dict[str, type[ClusterError]] = {
     kind.code: kind
-    for kind in (
-        AgentUnavailable,
-        NetworkError,
-        NotAllowed,
-        PairingFailed,
-        PeerUnavailable,
-        Replaced,
-        RequestRefused,
-    )
-}
-
-
-@dataclass(frozen=True)
-class Verb:
-    """A verb of the control socket.
-
-    :param changes: True if it needs the ``administer`` permission; False if ``view`` is enough.
-    :param timeout_s: how long a caller waits for the answer, s.
-    """
-
-    name: str
-    changes: bool
-    timeout_s: float = 5.0
-
-
-VERBS: dict[str, Verb] = {
-    verb.name: verb
-    for verb in (
-        Verb("status", changes=False),
-        Verb("settings", changes=False),
-        Verb("ports", changes=False),
-        Verb("peer_ports", changes=False, timeout_s=10),
-        Verb("events", changes=False),
-        Verb("preflight", changes=False, timeout_s=30),
-        Verb("firewall", changes=False, timeout_s=10),
-        Verb("propose", changes=True, timeout_s=45),
-        Verb("create", changes=True, timeout_s=30),
-        Verb("pairing_code", changes=True),
-        Verb("join", changes=True, timeout_s=60),
-        Verb("leave", changes=True, timeout_s=15),
-        Verb("replace", changes=True, timeout_s=20),
-        Verb("failover", changes=True, timeout_s=20),
-        Verb("restart", changes=True),
-        Verb("repair", changes=True),
-        Verb("take_over", changes=True),
-        Verb("renewal", changes=False),
-        Verb("renewal_look", changes=True, timeout_s=20),
-        Verb("renewal_begin", changes=True, timeout_s=30),
-        Verb("renewal_end", changes=True, timeout_s=20),
-        Verb("maintenance", changes=True, timeout_s=20),
-        Verb("pppoe", changes=True, timeout_s=10),
-        Verb("notify_test", changes=True, timeout_s=40),
-        Verb("files_sync", changes=True),
-        Verb("files_allow", changes=True, timeout_s=10),
-        Verb("verify", changes=True, timeout_s=30),
-        Verb("verified", changes=False, timeout_s=30),
-        Verb("quarantine", changes=False, timeout_s=30),
-        Verb("quarantine_row", changes=False, timeout_s=30),
-        Verb("quarantine_value", changes=False, timeout_s=30),
-        Verb("discard", changes=True, timeout_s=30),
-        Verb("reapply", changes=True, timeout_s=60),
-        Verb("sweep", changes=True, timeout_s=30),
-        Verb("swept", changes=False, timeout_s=30),
-        Verb("sweep_stop", changes=True, timeout_s=30),
-        Verb("aside", changes=False, timeout_s=30),
-        Verb("aside_delete", changes=True, timeout_s=60),
-        Verb("resolve_conflict", changes=True, timeout_s=30),
-        Verb("pair", changes=False, timeout_s=30),
-        Verb("peer", changes=False, timeout_s=30),
-    )
+    for kind in (AgentUnavailable, NetworkError, NotAllowed, PairingFailed, PeerUnavailable, Replaced, RequestRefused)
 }
 
 

@@ -27,6 +27,7 @@ from .replication.declare import Declared, read
 from .replication.host_database import Models, hide_from_alembic, is_postgresql, models, url_of
 from .replication.rules import Declaration, rules_where
 from .services.config import Check, Hook, ServicesConfig
+from .verbs import VERBS
 
 if TYPE_CHECKING:
     from .agent.config import AgentConfig
@@ -42,19 +43,6 @@ _EXTENSION = "hsmx_cluster"
 FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
 #: Events that are asked for at once.
 EVENTS_AT_ONCE = 100
-
-#: By verb: the signal sent after it, and which entries of the agent's result go with it.
-_SIGNALS = {
-    "create": (signals.settings_saved, ("revision",)),
-    "propose": (signals.settings_saved, ("revision",)),
-    "resolve_conflict": (signals.settings_saved, ("revision",)),
-    "failover": (signals.failover_requested, ("to", "took_ms")),
-    "join": (signals.joined, ("peer",)),
-    "leave": (signals.left, ("peer_informed",)),
-    "replace": (signals.replaced, ("replaced",)),
-    "reapply": (signals.quarantine_reapplied, ("row_id", "node")),
-    "discard": (signals.quarantine_discarded, ("discarded", "node")),
-}
 
 
 @dataclass(frozen=True)
@@ -112,8 +100,9 @@ class _State:
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call the agent, and tell the host's listeners what was done."""
         result = self.client.call(verb, **arguments)
-        if verb in _SIGNALS:
-            signal, names = _SIGNALS[verb]
+        if VERBS[verb].signal:
+            signal_name, *names = VERBS[verb].signal
+            signal = getattr(signals, signal_name)
             app = current_app._get_current_object()  # type: ignore[attr-defined]
             known = {**arguments, **result}
             try:

@@ -1,255 +1,208 @@
-"""What the REST API takes and answers, as JSON Schema: one table, from which the description for machines is made.
+"""The table of the agent's verbs, read by control client and server, REST API, OpenAPI document and command line.
 
-An answer's schema names the keys that are always there and what they hold; later versions may add others.
+A new verb needs an entry in :data:`VERBS` and a method of the same name in ``agent/api.py``.
 """
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Literal
 
-from .control import MAX_MAINTENANCE_S
-from .networks.alias_import import MAX_LIST
+from .decision.graceful_restart import RESTART_LEAST_S, RESTART_MOST_S, RESTART_S
+from .firewall.rules import MOST_PEERS
 
+#: A JSON Schema.
 Schema = dict[str, Any]
 
+#: Longest request or answer, bytes: it holds a message between the gateways in base64.
+MAX_LINE = 1024 * 1024
+#: Longest maintenance, s.
+MAX_MAINTENANCE_S = 24 * 3600
 #: Most rows of quarantine in one answer.
 MOST_ROWS = 200
 
-TEXT: Schema = {"type": "string"}
-WHOLE: Schema = {"type": "integer"}
-NUMBER: Schema = {"type": "number"}
-FLAG: Schema = {"type": "boolean"}
-ANY: Schema = {}
-ROW_ID: Schema = {"type": "integer", "minimum": 1, "maximum": 2**62}
-NODE: Schema = {"type": "string", "maxLength": 32, "description": "A gateway's id; empty: this one."}
-TABLE: Schema = {"type": "string", "maxLength": 200, "description": "schema.table; empty: all."}
-BATCH: Schema = {"type": "string", "pattern": "^([0-9a-f]{32})?$", "description": "Of one rejoin; empty: all."}
-STATE: Schema = {"type": "string", "enum": ["", "kept", "reapplied", "discarded"]}
+
+@dataclass(frozen=True, slots=True)
+class Argument:
+    """An argument of a verb.
+
+    :param kind: its exact type: a bool is no int.
+    :param schema: its description for the REST API, with bounds and default.
+    :param check: whether a value of that type is within the bounds.
+    :param nullable: the control socket also accepts null; the REST API does not.
+    """
+
+    kind: type
+    schema: Schema
+    check: Callable[[Any], bool] = lambda _value: True
+    required: bool = True
+    nullable: bool = False
+
+    def fits(self, value: Any) -> bool:
+        """Return whether the agent accepts a value."""
+        return self.nullable if value is None else type(value) is self.kind and self.check(value)
+
+    def optional(self, *, nullable: bool = False, **schema: Any) -> Argument:
+        """Return a copy that may be left out; keywords such as ``default`` are added to its schema."""
+        return replace(self, schema=self.schema | schema, required=False, nullable=nullable)
 
 
-def maybe(schema: Schema) -> Schema:
-    """Return the schema of what may be null."""
-    return {"anyOf": [schema, {"type": "null"}]}
+@dataclass(frozen=True)
+class Verb:
+    """A verb of the control socket.
+
+    :param changes: True if it needs the ``administer`` permission; False if ``view`` is enough.
+    :param timeout_s: how long a caller waits for the answer, s.
+    :param rest: method and path under ``api/``; empty if the REST API does not offer it.
+    :param summary: its description in the OpenAPI document.
+    :param query: the parameters of its GET request, if they differ from the arguments.
+    :param own_view: a feature's ``web.py`` serves the path instead of the generic view.
+    :param patient: it may wait long for the peer or a database, so only a few such requests run at once.
+    :param relayed: it carries a message from the network, which has its own rate limits.
+    :param signal: the name of a signal in :mod:`.signals` that is sent on success, followed by the signal's keywords.
+    """
+
+    name: str
+    changes: bool
+    timeout_s: float = 5.0
+    rest: str = ""
+    summary: str = ""
+    arguments: Mapping[str, Argument] = field(default_factory=dict, hash=False)
+    query: Mapping[str, Argument] | None = field(default=None, hash=False)
+    own_view: bool = False
+    patient: bool = False
+    relayed: bool = False
+    signal: tuple[str, ...] = ()
+
+    @property
+    def permission(self) -> Literal["view", "administer"]:
+        return "administer" if self.changes else "view"
 
 
-def many(schema: Schema) -> Schema:
-    """Return the schema of a list."""
-    return {"type": "array", "items": schema}
+def text(longest: int, **schema: Any) -> Argument:
+    return Argument(str, {"type": "string", "maxLength": longest, **schema}, lambda value: len(value) <= longest)
 
 
-def of(**keys: Schema) -> Schema:
-    """Return the schema of an object with at least these keys."""
-    return {"type": "object", "properties": keys, "required": list(keys)}
+def matching(pattern: str) -> Argument:
+    return Argument(str, {"type": "string", "pattern": pattern}, lambda value: bool(re.fullmatch(pattern, value)))
 
 
-def by_name(schema: Schema) -> Schema:
-    """Return the schema of an object whose keys are names."""
-    return {"type": "object", "additionalProperties": schema}
+def choice(*values: str) -> Argument:
+    return Argument(str, {"type": "string", "enum": list(values)}, lambda value: value in values)
+
+
+def integer(low: int, high: int) -> Argument:
+    return Argument(int, {"type": "integer", "minimum": low, "maximum": high}, lambda value: low <= value <= high)
+
+
+def array(item: Argument, low: int, high: int) -> Argument:
+    schema = {"type": "array", "items": item.schema, **({"minItems": low} if low else {}), "maxItems": high}
+    return Argument(list, schema, lambda values: low <= len(values) <= high and all(map(item.fits, values)))
 
 
 def ref(name: str) -> Schema:
-    """Return a reference to one of :data:`SCHEMAS`."""
+    """Return a reference to a named schema of ``web/openapi.py``."""
     return {"$ref": f"#/components/schemas/{name}"}
 
 
-_VALUES = maybe(by_name(maybe(TEXT)))
-_LINK = of(kind={"type": "string", "enum": ["sync", "backup", "service"]}, ends=by_name(ref("LinkEnd")))
+BOOLEAN = Argument(bool, {"type": "boolean"})
+_SETTINGS = Argument(dict, ref("Settings"))
+_ENDS = Argument(dict, {"type": "object", "description": "By kind of link.", "additionalProperties": ref("LinkEnd")})
+_PEERS = array(text(64), 0, MOST_PEERS).optional()
+_ID = integer(1, 2**62)
+_IDS = array(_ID, 1, 1000)
+_NODE = text(32).optional(description="A gateway's id; empty: this one.")
+_TABLE = text(200).optional(description="schema.table; empty: all.")
+_BATCH = matching("^([0-9a-f]{32})?$").optional(description="Of one rejoin; empty: all.")
+_STATE = choice("", "kept", "reapplied", "discarded").optional()
+_ROW_LIMIT = integer(1, MOST_ROWS).optional(default=50)
+ROW_FILTER = {"node": _NODE, "table": _TABLE, "batch": _BATCH, "state": _STATE}
+# An empty name passes here: the agent refuses it with a better message.
+_OPERATOR = replace(text(64, minLength=1, description="Who decides this."),
+                    check=lambda name: len(name) <= 64 and name.isprintable())  # fmt: skip
+EVENT_LIMIT = integer(1, 500).optional(default=100)
+MAINTENANCE_TIME = integer(60, MAX_MAINTENANCE_S).optional(default=3600)
+RESTART_TIME = integer(RESTART_LEAST_S, RESTART_MOST_S).optional(default=RESTART_S)
+RENEWAL_KIND = choice("certificate", "firmware", "extension")
+_SAVED = ("settings_saved", "revision")
+VIEW, ADMINISTER = False, True
 
-#: Named schemas.
-SCHEMAS: dict[str, Schema] = {
-    "Error": of(
-        error={
-            **of(code=TEXT, message=TEXT, remedy=TEXT),
-            "properties": {
-                "code": TEXT, "message": TEXT, "remedy": TEXT, "findings": many(ref("Finding")),
-                "kind": {"type": "string",
-                         "enum": ["changed", "exists", "gone", "unique", "reference", "rule", "schema", ""]},
-                "wanted": _VALUES, "present": _VALUES, "base": _VALUES, "can_overwrite": FLAG, "seen": TEXT,
-            },
-        }
-    ),
-    "Finding": of(key=TEXT, text=TEXT, remedy=TEXT, field=TEXT, blocking=FLAG),
-    "LinkEnd": of(port=TEXT, address=TEXT),
-    "Settings": of(
-        cluster_id=TEXT, nodes=many(of(node_id=TEXT, name=TEXT)), virtual_ips=many(of(address=TEXT, port=TEXT)),
-        links=many(_LINK), advanced={"type": "object"},
-    ),
-    "HeldSettings": of(
-        formed=FLAG, node_id=TEXT, settings=maybe(ref("Settings")), revision=WHOLE, author=TEXT, changed_at=TEXT,
-        pending=FLAG, conflict=maybe(of(
-            revision=WHOLE, author=TEXT, changed_at=TEXT, settings=ref("Settings"), mine=FLAG)),
-    ),
-    "Port": of(name=TEXT, mac=TEXT, carrier=FLAG, addresses=many(TEXT), kind=TEXT, mtu=WHOLE),
-    "Event": of(
-        id=WHOLE, at=TEXT, kind=TEXT, severity={"type": "string", "enum": ["info", "warning", "critical"]}, text=TEXT,
-        evidence=many(TEXT), node=TEXT,
-    ),
-    "Status": of(
-        node=of(id=TEXT, name=TEXT, role={"type": "string", "enum": ["standalone", "passive", "active"]},
-                since_s=NUMBER, why=TEXT, phase=TEXT, phase_text=TEXT, maintenance_left_s=maybe(NUMBER),
-                health=many(of(key=TEXT, text=TEXT)), firmware=TEXT, version=TEXT, protocol=WHOLE),
-        peer=maybe(of(id=TEXT, name=TEXT, role=TEXT)),
-        cluster=maybe(of(id=TEXT, revision=WHOLE, pending=FLAG, conflict=FLAG)),
-        paths=many(of(name=TEXT, kind=TEXT, state=TEXT)),
-        virtual_ips=many(of(address=TEXT, port=TEXT, held=FLAG, reading=TEXT, text=TEXT)),
-        alarms=many(of(key=TEXT, severity=TEXT, text=TEXT, remedy=TEXT)),
-        readiness=of(ready=FLAG, reasons=many(TEXT)), data=maybe(ref("Data")), services=maybe({"type": "object"}),
-        files=maybe({"type": "object"}), pppoe=many(of(name=TEXT, state=TEXT)), notify=many(of(name=TEXT)),
-        renewal=ref("Renewal"), jobs=many(of(name=TEXT, result=TEXT)), counters=by_name(NUMBER),
-        pairing=maybe(of(expires_in_s=WHOLE)),
-    ),
-    "Data": of(
-        set_up=FLAG, problem=TEXT, remedy=TEXT, synchronous=FLAG, wants_synchronous=FLAG,
-        degraded_since_s=maybe(NUMBER), follower=maybe({"type": "object"}),
-        quarantine=many(of(node=TEXT, name=TEXT, waiting=maybe(WHOLE))),
-    ),
-    "Renewal": of(
-        kind=maybe({"type": "string", "enum": ["certificate", "firmware", "extension"]}), began_at=TEXT, by=TEXT,
-        first=TEXT, finished=FLAG, may_fail_over=FLAG, checks=many(ref("Finding")),
-        steps=many(of(key=TEXT, node=TEXT, name=TEXT, note=TEXT,
-                      state={"type": "string", "enum": ["done", "now", "next"]})),
-        gateways=many(of(node=TEXT, name=TEXT, own=FLAG, role=TEXT, renewed=FLAG, known=FLAG)),
-    ),
-    "Checks": of(findings=many(ref("Finding")), checked=many(of(key=TEXT, text=TEXT, ok=FLAG))),
-    "Promise": of(
-        formed=FLAG, heartbeat_ms=WHOLE, lease_s=NUMBER, conditions=many(TEXT), limits=many(TEXT),
-        promises=many(of(fault=TEXT, title=TEXT, none_ms=maybe(WHOLE), two_ms=maybe(WHOLE), why=TEXT)),
-    ),
-    "Code": of(code=TEXT, expires_in_s=NUMBER),
-    "Firewall": of(
-        rules=many(of(protocol=TEXT, port=WHOLE, source=TEXT, use=TEXT, link=TEXT)),
-        services=many(of(protocol=TEXT, port=WHOLE, use=TEXT)), nftables=TEXT, iptables=TEXT, firmware=TEXT,
-        peer_firmware=TEXT, findings=many(ref("Finding")), closes=maybe(FLAG),
-        table={"type": "string", "enum": ["off", "kept", "waits"]},
-    ),
-    "Interfaces": of(
-        interfaces=many(of(port=TEXT)), read_back=many(of(port=TEXT, gateway=TEXT, ok=maybe(FLAG), text=TEXT)),
-        fetched=by_name(many(TEXT)), unmatched=many(ANY), unanswered=maybe(of(code=TEXT, message=TEXT, remedy=TEXT)),
-    ),
-    "Coverage": of(replicable=FLAG, counts={"type": "object"}, tables=many({"type": "object"}), warnings=many(ANY)),
-    "Row": of(
-        id=WHOLE, text=TEXT, schema_name=TEXT, table_name=TEXT, key=_VALUES, old_row=_VALUES, new_row=_VALUES,
-        operation={"type": "string", "enum": ["insert", "update", "delete", "truncate"]}, committed_at=TEXT,
-        kept_at=TEXT, state=TEXT, note=TEXT, shortened=FLAG, source_node=TEXT, term=WHOLE, end_lsn=TEXT, batch=TEXT,
-    ),
-    "Page": of(
-        rows=many(ref("Row")), total=WHOLE, waiting=WHOLE, after=maybe(WHOLE), node=TEXT, newest=WHOLE,
-        tables=many(of(table=TEXT, rows=WHOLE)), batches=many(of(batch=TEXT, kept_at=TEXT, rows=WHOLE)),
-    ),
-    "Sweep": of(
-        action=TEXT, table=TEXT, batch=TEXT, chosen=WHOLE, under_way=FLAG, began_at=TEXT, ended_at=TEXT, total=WHOLE,
-        done=WHOLE, unfit=WHOLE, reasons=many(of(kind=TEXT, rows=WHOLE, example=TEXT, id=WHOLE)), stopped=FLAG,
-        error=TEXT, remedy=TEXT, left_s=maybe(NUMBER),
-    ),
-    "AsideSet": of(
-        name=TEXT, kept_at=TEXT, tables=WHOLE, rows=WHOLE, bytes=WHOLE, current=FLAG,
-        listed=many(of(table=TEXT, copy=TEXT, rows=WHOLE, bytes=WHOLE)),
-    ),
-    "Aside": of(sets=many(ref("AsideSet")), database=TEXT),
-    "Comparison": of(
-        under_way=FLAG, began_at=TEXT, ended_at=TEXT, error=TEXT, progress=maybe({"type": "object"}),
-        result=maybe(of(equal=FLAG, seconds=NUMBER, tables=many({"type": "object"}))),
-    ),
-}  # fmt: skip
-
-#: Arguments of requests that change something, by name.
-ARGUMENTS: dict[str, Schema] = {
-    "settings": ref("Settings"),
-    "base_revision": {"type": "integer", "minimum": 0, "maximum": 2**53},
-    "address": {"type": "string", "maxLength": 64, "description": "192.0.2.1 or 192.0.2.1:8080"},
-    "code": {"type": "string", "maxLength": 64},
-    "ends": {"type": "object", "description": "By kind of link.", "additionalProperties": ref("LinkEnd")},
-    "lines": {"type": "string", "description": f"A list of IP aliases, or CSV; {MAX_LIST} characters at most."},
-    "port": {"type": "string", "description": "Of the lines that name none."},
-    "dry_run": FLAG,
-    "force": FLAG,
-    "row_id": ROW_ID,
-    "overwrite": FLAG,
-    "node": NODE,
-    "seen": {"type": "string", "maxLength": 64},
-    "ids": {"type": "array", "items": ROW_ID, "minItems": 1, "maxItems": 1000},
-    "upto": ROW_ID,
-    "table": TABLE,
-    "batch": BATCH,
-    "action": {"type": "string", "enum": ["reapply", "discard", "restore"]},
-    "tree": {"type": "string", "maxLength": 32},
-    "kind": {"type": "string", "enum": ["certificate", "firmware", "extension"]},
-    "connect": FLAG,
-    "on": FLAG,
-    "duration_s": {"type": "integer", "minimum": 60, "maximum": MAX_MAINTENANCE_S, "default": 3600},
-    "keep": {"type": "string", "enum": ["mine", "theirs"]},
-    "by": {"type": "string", "minLength": 1, "maxLength": 64, "description": "Who decides this."},
-    "within_s": {"type": "integer", "minimum": 5, "maximum": 60, "default": 15},
-}
-#: The same where the name means something else under a path.
-OF_PATH: dict[tuple[str, str], Schema] = {
-    ("pppoe", "name"): {"type": "string", "maxLength": 32},
-    ("notify/test", "name"): {"type": "string", "maxLength": 32},
-    ("data/aside/delete", "name"): {"type": "string", "maxLength": 63},
-}
-#: Arguments that may be left out, under any path or under one.
-OPTIONAL = {"force", "overwrite", "node", "seen", "upto", "table", "batch", "duration_s", "within_s"}
-OPTIONAL_UNDER = {("preflight", "settings"), ("data/quarantine/sweep", "ids"), ("aliases", "port"),
-                  ("aliases", "dry_run")}
-
-_COUNT = {"type": "integer", "minimum": 1}
-_RENEWAL, _SWEEP, _COMPARISON = ref("Renewal"), ref("Sweep"), ref("Comparison")
-_OF_ROWS: dict[str, Schema] = {"node": NODE, "table": TABLE, "batch": BATCH, "state": STATE}
-
-#: For each path under ``api/`` and method: what it does, what it answers, and what its query may hold.
-OPERATIONS: dict[tuple[str, str], tuple[str, Schema, dict[str, Schema]]] = {
-    ("status", "GET"): ("How both gateways are", ref("Status"), {}),
-    ("settings", "GET"): ("The settings in force", ref("HeldSettings"), {}),
-    ("ports", "GET"): ("This gateway's network ports", of(ports=many(ref("Port"))), {}),
-    ("peer-ports", "GET"): ("The other gateway's", of(ports=many(ref("Port")), node_name=TEXT), {}),
-    ("interfaces", "GET"): ("Own addresses of both gateways", ref("Interfaces"), {}),
-    ("firewall", "GET"): ("The rules for the other gateway", ref("Firewall"), {"peer": {
-        "type": "array", "items": {"type": "string", "maxLength": 64}, "maxItems": 8}}),
-    ("events", "GET"): ("What happened, newest first", of(events=many(ref("Event"))), {
-        "limit": {**_COUNT, "maximum": 500, "default": 100}, "before": ROW_ID}),
-    ("settings", "POST"): ("Change the settings", of(revision=WHOLE, delivered=FLAG), {}),
-    ("aliases", "POST"): ("Add a list of IP aliases, or say what it would add", of(
-        aliases=many(of(line=WHOLE, address=TEXT, port=TEXT, note=TEXT)), left_out=many(TEXT),
-        findings=many(ref("Finding"))), {}),
-    ("preflight", "POST"): ("Check settings", ref("Checks"), {}),
-    ("create", "POST"): ("Create a cluster", ref("Code"), {}),
-    ("pairing-code", "POST"): ("Draw a new pairing code", ref("Code"), {}),
-    ("join", "POST"): ("Join the other gateway's cluster", of(
-        settings=ref("Settings"), peer=TEXT, findings=many(ref("Finding"))), {}),
-    ("failover", "POST"): ("Fail over", of(took_ms=NUMBER, to=TEXT), {}),
-    ("take-over", "POST"): ("End the wait for the other gateway", of(by=TEXT), {}),
-    ("agent/restart", "POST"): ("Restart the agent; addresses and role stay", of(within_s=NUMBER), {}),
-    ("promise", "GET"): ("What each fault may cost", ref("Promise"), {}),
-    ("renewal", "GET"): ("Certificates, versions and a renewal that is under way", _RENEWAL, {}),
-    ("renewal/look", "POST"): ("The same, looked at anew", _RENEWAL, {}),
-    ("renewal/begin", "POST"): ("Begin a renewal", _RENEWAL, {}),
-    ("renewal/end", "POST"): ("End it", _RENEWAL, {}),
-    ("files/sync", "POST"): ("Look at all files now", of(begun=FLAG), {}),
-    ("files/allow-deletions", "POST"): ("Let deletions be done that wait", of(allowed=WHOLE), {}),
-    ("pppoe", "POST"): ("Dial a PPPoE connection, or disconnect it", of(name=TEXT, connect=FLAG), {}),
-    ("notify/test", "POST"): ("Send a test message", of(
-        delivered=FLAG, answer=TEXT, took_ms=NUMBER, gateway=TEXT), {}),
-    ("maintenance", "POST"): ("Switch maintenance on or off", of(on=FLAG, left_s=NUMBER), {}),
-    ("leave", "POST"): ("Leave the cluster", of(left=FLAG, peer_informed=FLAG), {}),
-    ("replace", "POST"): ("Forget the other gateway, which is dead", of(
-        code=TEXT, expires_in_s=NUMBER, replaced=TEXT), {}),
-    ("resolve-conflict", "POST"): ("Choose one of two revisions", of(revision=WHOLE), {}),
-    ("data", "GET"): ("How the shared data is", maybe(ref("Data")), {}),
-    ("data/coverage", "GET"): ("What is shared of each table", ref("Coverage"), {}),
-    ("data/quarantine", "GET"): ("Rows in quarantine", ref("Page"), {
-        **_OF_ROWS, "after": {"type": "integer", "minimum": 0, "maximum": 2**59},
-        "limit": {**_COUNT, "maximum": MOST_ROWS, "default": 50}}),
-    ("data/quarantine/{row_id}", "GET"): ("One row", ref("Row"), {"node": NODE}),
-    ("data/quarantine/export", "GET"): ("All rows as a file", many(ref("Row")), {
-        **_OF_ROWS, "format": {"type": "string", "enum": ["json", "csv"], "default": "json"}}),
-    ("data/quarantine/reapply", "POST"): ("Make a change again", of(made=FLAG), {}),
-    ("data/quarantine/discard", "POST"): ("Discard rows", of(discarded=WHOLE), {}),
-    ("data/quarantine/sweep", "POST"): ("Begin to do it to many", _SWEEP, {}),
-    ("data/quarantine/sweep", "GET"): ("How far it is", _SWEEP, {"node": NODE}),
-    ("data/quarantine/sweep-stop", "POST"): ("Stop it", _SWEEP, {}),
-    ("data/aside", "GET"): ("What a gateway has put aside", ref("Aside"), {"node": NODE}),
-    ("data/aside/delete", "POST"): ("Delete a set for good", ref("AsideSet"), {}),
-    ("data/verify", "GET"): ("How far the comparison is", _COMPARISON, {}),
-    ("data/verify", "POST"): ("Begin to compare both gateways", _COMPARISON, {}),
-    ("openapi.json", "GET"): ("This description", {"type": "object"}, {}),
-}  # fmt: skip
+VERBS: dict[str, Verb] = {verb.name: verb for verb in (
+    # Status
+    Verb("status", VIEW, 5, "GET status", "How both gateways are"),
+    Verb("ports", VIEW, 5, "GET ports", "This gateway's network ports"),
+    Verb("peer_ports", VIEW, 10, "GET peer-ports", "The other gateway's", patient=True),
+    Verb("events", VIEW, 5, "GET events", "What happened, newest first",
+         {"limit": integer(1, 1000).optional(), "before": _ID.optional(nullable=True)},
+         query={"limit": EVENT_LIMIT, "before": _ID.optional()}),
+    Verb("firewall", VIEW, 10, "GET firewall", "The rules for the other gateway",
+         {"peers": _PEERS}, query={"peer": _PEERS}, own_view=True),
+    # Settings
+    Verb("settings", VIEW, 5, "GET settings", "The settings in force"),
+    Verb("preflight", VIEW, 30, "POST preflight", "Check settings",
+         {"settings": _SETTINGS.optional(nullable=True)}, patient=True),
+    Verb("propose", ADMINISTER, 45, "POST settings", "Change the settings",
+         {"settings": _SETTINGS, "base_revision": integer(0, 2**53)}, signal=_SAVED),
+    Verb("resolve_conflict", ADMINISTER, 30, "POST resolve-conflict", "Choose one of two revisions",
+         {"keep": choice("mine", "theirs")}, signal=_SAVED),
+    # Membership
+    Verb("create", ADMINISTER, 30, "POST create", "Create a cluster", {"settings": _SETTINGS}, signal=_SAVED),
+    Verb("pairing_code", ADMINISTER, 5, "POST pairing-code", "Draw a new pairing code"),
+    Verb("join", ADMINISTER, 60, "POST join", "Join the other gateway's cluster",
+         {"address": text(64, description="192.0.2.1 or 192.0.2.1:8080"), "code": text(64), "ends": _ENDS},
+         signal=("joined", "peer")),
+    Verb("leave", ADMINISTER, 15, "POST leave", "Leave the cluster",
+         {"force": BOOLEAN.optional()}, signal=("left", "peer_informed")),
+    Verb("replace", ADMINISTER, 20, "POST replace", "Forget the other gateway, which is dead",
+         signal=("replaced", "replaced")),
+    Verb("repair", ADMINISTER),
+    # Role
+    Verb("failover", ADMINISTER, 20, "POST failover", "Fail over", signal=("failover_requested", "to", "took_ms")),
+    Verb("take_over", ADMINISTER, 5, "POST take-over", "End the wait for the other gateway", {"by": _OPERATOR}),
+    Verb("maintenance", ADMINISTER, 20, "POST maintenance", "Switch maintenance on or off",
+         {"on": BOOLEAN, "duration_s": MAINTENANCE_TIME}),
+    Verb("restart", ADMINISTER, 5, "POST agent/restart", "Restart the agent; addresses and role stay",
+         {"within_s": RESTART_TIME}),
+    # Renewal, PPPoE, notifications, files
+    Verb("renewal", VIEW, 5, "GET renewal", "Certificates, versions and a renewal that is under way"),
+    Verb("renewal_look", ADMINISTER, 20, "POST renewal/look", "The same, looked at anew", patient=True),
+    Verb("renewal_begin", ADMINISTER, 30, "POST renewal/begin", "Begin a renewal",
+         {"kind": RENEWAL_KIND}, patient=True),
+    Verb("renewal_end", ADMINISTER, 20, "POST renewal/end", "End it", patient=True),
+    Verb("pppoe", ADMINISTER, 10, "POST pppoe", "Dial a PPPoE connection, or disconnect it",
+         {"name": text(32), "connect": BOOLEAN}, patient=True),
+    Verb("notify_test", ADMINISTER, 40, "POST notify/test", "Send a test message", {"name": text(32)}, patient=True),
+    Verb("files_sync", ADMINISTER, 5, "POST files/sync", "Look at all files now"),
+    Verb("files_allow", ADMINISTER, 10, "POST files/allow-deletions", "Let deletions be done that wait",
+         {"tree": text(32)}, patient=True),
+    # Shared data
+    Verb("verify", ADMINISTER, 30, "POST data/verify", "Begin to compare both gateways", patient=True),
+    Verb("verified", VIEW, 30, "GET data/verify", "How far the comparison is", patient=True),
+    Verb("quarantine", VIEW, 30, "GET data/quarantine", "Rows in quarantine",
+         {**ROW_FILTER, "after": integer(0, 2**62).optional(), "limit": _ROW_LIMIT, "whole": BOOLEAN.optional()},
+         query={**ROW_FILTER, "after": integer(0, 2**59).optional(), "limit": _ROW_LIMIT}, own_view=True, patient=True),
+    Verb("quarantine_row", VIEW, 30, "GET data/quarantine/{row_id}", "One row",
+         {"row_id": _ID, "node": _NODE}, query={"node": _NODE}, own_view=True, patient=True),
+    Verb("quarantine_value", VIEW, 30,
+         arguments={"row_id": _ID, "which": choice("key", "new_row", "old_row"), "column": text(200),
+                    "offset": integer(0, 2**40).optional(), "node": _NODE}, patient=True),
+    Verb("discard", ADMINISTER, 30, "POST data/quarantine/discard", "Discard rows",
+         {"ids": _IDS, "node": _NODE}, patient=True, signal=("quarantine_discarded", "discarded", "node")),
+    Verb("reapply", ADMINISTER, 60, "POST data/quarantine/reapply", "Make a change again",
+         {"row_id": _ID, "overwrite": BOOLEAN.optional(), "node": _NODE, "seen": text(64).optional()},
+         patient=True, signal=("quarantine_reapplied", "row_id", "node")),
+    Verb("sweep", ADMINISTER, 30, "POST data/quarantine/sweep", "Begin to do it to many",
+         {"action": choice("reapply", "discard", "restore"), "ids": _IDS.optional(), "upto": _ID.optional(),
+          "node": _NODE, "table": _TABLE, "batch": _BATCH}, patient=True),
+    Verb("swept", VIEW, 30, "GET data/quarantine/sweep", "How far it is", {"node": _NODE}, own_view=True, patient=True),
+    Verb("sweep_stop", ADMINISTER, 30, "POST data/quarantine/sweep-stop", "Stop it", {"node": _NODE}, patient=True),
+    Verb("aside", VIEW, 30, "GET data/aside", "What a gateway has put aside",
+         {"node": _NODE}, own_view=True, patient=True),
+    Verb("aside_delete", ADMINISTER, 60, "POST data/aside/delete", "Delete a set for good",
+         {"name": text(63), "node": _NODE}, patient=True),
+    # Messages from the peer
+    Verb("pair", VIEW, 30, arguments={"message": text(MAX_LINE)}, relayed=True),
+    Verb("peer", VIEW, 30, arguments={"message": text(MAX_LINE), "address": text(64)}, relayed=True),
+)}  # fmt: skip

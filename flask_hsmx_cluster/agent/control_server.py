@@ -16,20 +16,15 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
-from ..control import MAX_LINE, MAX_MAINTENANCE_S, read_json
-from ..decision.graceful_restart import RESTART_LEAST_S, RESTART_MOST_S
+from ..control import read_json
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
-from ..firewall.rules import MOST_PEERS
 from ..heartbeat.selector import LoopEnded
 from ..linux.clock import boot_time_s
-from ..renewal.guide import KINDS
-from ..replication.quarantine.admin import MOST_ROWS, STATES, VALUES, is_batch
-from ..replication.quarantine.bulk import ACTIONS
+from ..verbs import MAX_LINE, VERBS
 from .api import AgentAPI
 from .config import AgentConfig
 from .recovery_mode import RecoveryAPI
@@ -57,138 +52,6 @@ RATE_PER_S = 50.0
 BURST = 100.0
 _MODE = 0o660
 _CREDENTIALS = struct.Struct("=iII")
-_RELAYS = ("pair", "peer")
-_PATIENT = (
-    "peer_ports", "preflight", "pppoe", "verify", "verified", "quarantine", "quarantine_row", "discard", "reapply",
-    "quarantine_value", "sweep", "swept", "sweep_stop", "aside", "aside_delete", "files_allow", "notify_test",
-    "renewal_look", "renewal_begin", "renewal_end",
-)  # fmt: skip
-
-
-@dataclass(frozen=True)
-class Argument:
-    """An argument of a verb.
-
-    :param fits: whether a value is acceptable.
-    :param required: False if the verb has a default.
-    """
-
-    fits: Callable[[Any], bool]
-    required: bool = True
-
-
-def _text(longest: int) -> Callable[[Any], bool]:
-    return lambda value: isinstance(value, str) and len(value) <= longest
-
-
-def _name(value: Any) -> bool:
-    return isinstance(value, str) and len(value) <= 64 and value.isprintable()
-
-
-def _whole(lowest: int, highest: int) -> Callable[[Any], bool]:
-    return lambda value: type(value) is int and lowest <= value <= highest
-
-
-def _or_null(fits: Callable[[Any], bool]) -> Callable[[Any], bool]:
-    return lambda value: value is None or fits(value)
-
-
-def _flag(value: Any) -> bool:
-    return isinstance(value, bool)
-
-
-def _object(value: Any) -> bool:
-    return isinstance(value, dict)
-
-
-def _texts(value: Any) -> bool:
-    return isinstance(value, list) and len(value) <= MOST_PEERS and all(map(_text(64), value))
-
-
-def _row_ids(value: Any) -> bool:
-    return isinstance(value, list) and 0 < len(value) <= 1000 and all(map(_whole(1, 2**62), value))
-
-
-_MESSAGE = Argument(_text(MAX_LINE))
-_ROW = Argument(_whole(1, 2**62))
-#: The gateway on which a row lies, by its id; empty: this one.
-_NODE = Argument(_text(32), required=False)
-#: The verbs and their arguments. A verb is carried out by the service's method of the same name.
-ARGUMENTS: dict[str, dict[str, Argument]] = {
-    "status": {},
-    "settings": {},
-    "ports": {},
-    "peer_ports": {},
-    "events": {
-        "limit": Argument(_whole(1, 1000), required=False),
-        "before": Argument(_or_null(_whole(1, 2**62)), required=False),
-    },
-    "preflight": {"settings": Argument(_or_null(_object), required=False)},
-    "firewall": {"peers": Argument(_texts, required=False)},
-    "propose": {"settings": Argument(_object), "base_revision": Argument(_whole(0, 2**53))},
-    "create": {"settings": Argument(_object)},
-    "pairing_code": {},
-    "join": {"address": Argument(_text(64)), "code": Argument(_text(64)), "ends": Argument(_object)},
-    "leave": {"force": Argument(_flag, required=False)},
-    "replace": {},
-    "repair": {},
-    "failover": {},
-    "take_over": {"by": Argument(_name)},
-    "restart": {"within_s": Argument(_whole(RESTART_LEAST_S, RESTART_MOST_S), required=False)},
-    "maintenance": {
-        "on": Argument(_flag),
-        "duration_s": Argument(_whole(60, MAX_MAINTENANCE_S), required=False),
-    },
-    "pppoe": {"name": Argument(_text(32)), "connect": Argument(_flag)},
-    "notify_test": {"name": Argument(_text(32))},
-    "renewal": {},
-    "renewal_look": {},
-    "renewal_begin": {"kind": Argument(lambda value: isinstance(value, str) and value in KINDS)},
-    "renewal_end": {},
-    "files_sync": {},
-    "files_allow": {"tree": Argument(_text(32))},
-    "verify": {},
-    "verified": {},
-    "quarantine": {
-        "after": Argument(_whole(0, 2**62), required=False),
-        "limit": Argument(_whole(1, MOST_ROWS), required=False),
-        "node": _NODE,
-        "table": Argument(_text(200), required=False),
-        "state": Argument(lambda value: value in STATES, required=False),
-        "batch": Argument(is_batch, required=False),
-        "whole": Argument(_flag, required=False),
-    },
-    "quarantine_row": {"row_id": _ROW, "node": _NODE},
-    "quarantine_value": {
-        "row_id": _ROW,
-        "which": Argument(lambda value: isinstance(value, str) and value in VALUES),
-        "column": Argument(_text(200)),
-        "offset": Argument(_whole(0, 2**40), required=False),
-        "node": _NODE,
-    },
-    "discard": {"ids": Argument(_row_ids), "node": _NODE},
-    "reapply": {
-        "row_id": _ROW,
-        "overwrite": Argument(_flag, required=False),
-        "node": _NODE,
-        "seen": Argument(_text(64), required=False),
-    },
-    "sweep": {
-        "action": Argument(lambda value: isinstance(value, str) and value in ACTIONS),
-        "ids": Argument(_row_ids, required=False),
-        "upto": Argument(_whole(1, 2**62), required=False),
-        "node": _NODE,
-        "table": Argument(_text(200), required=False),
-        "batch": Argument(is_batch, required=False),
-    },
-    "swept": {"node": _NODE},
-    "sweep_stop": {"node": _NODE},
-    "aside": {"node": _NODE},
-    "aside_delete": {"name": Argument(_text(63)), "node": _NODE},
-    "resolve_conflict": {"keep": Argument(lambda value: value in ("mine", "theirs"))},
-    "pair": {"message": _MESSAGE},
-    "peer": {"message": _MESSAGE, "address": Argument(_text(64))},
-}
 
 
 class ControlServer:
@@ -311,15 +174,15 @@ class ControlServer:
             return {"ok": False, "error": error.as_dict()}
 
     def _source_of(self, verb: str, arguments: dict[str, Any]) -> _Source:
-        if verb not in _RELAYS:
+        if not VERBS[verb].relayed:
             return _Source.OPERATOR
         return _Source.PEER if self._is_peer_address(arguments.get("address", "")) else _Source.NETWORK
 
     def _carry_out(self, verb: str, arguments: dict[str, Any]) -> dict[str, Any]:
         bound: threading.Semaphore | None = None
-        if verb in _RELAYS:
+        if VERBS[verb].relayed:
             bound, what = self._relays, "Too many messages from the network at this moment."
-        elif verb in _PATIENT:
+        elif VERBS[verb].patient:
             bound, what = self._patient, "Several others wait for the other gateway or the database at this moment."
         if bound is not None and not bound.acquire(blocking=False):
             raise RequestRefused(what, "Repeat in a second.")
@@ -374,9 +237,9 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
         verb, arguments = data["verb"], data.get("arguments", {})
     except (ValueError, KeyError, TypeError, AttributeError):
         raise RequestRefused("The request is not a line of JSON with a verb.") from None
-    if not isinstance(verb, str) or verb not in ARGUMENTS or not isinstance(arguments, dict):
+    if not isinstance(verb, str) or verb not in VERBS or not isinstance(arguments, dict):
         raise RequestRefused(f"There is no verb {verb!r:.40}.")
-    table = ARGUMENTS[verb]
+    table = VERBS[verb].arguments
     if unknown := sorted(set(arguments) - set(table)):
         raise RequestRefused(f"{verb} takes no argument {unknown[0]!r:.40}.")
     for name, argument in table.items():

@@ -22,6 +22,7 @@ from ..linux import file_io
 from ..services.config import RUNNER_FD
 from ..text import status as words
 from ..translate import gettext as _
+from ..verbs import RESTART_TIME
 from .base import Command, Time, call, cluster, command, print_json, say
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
@@ -42,7 +43,8 @@ def _agent(context: click.Context) -> None:
 
 
 @click.option("--within-s", type=Time("s"),
-              help="How long the other gateway waits before it takes over: 5 to 60, 15 if not said otherwise.")
+              help="How long the other gateway waits before it takes over: "
+                   "{minimum} to {maximum}, {default} if not said otherwise.".format_map(RESTART_TIME.schema))
 def _restart(within_s: int | None, as_json: bool) -> None:
     """Restart the agent, after an upgrade for example; the virtual IPs stay where they are meanwhile."""
     asked = time.monotonic()

@@ -22,6 +22,7 @@ from ..settings import fields, parsing, rules
 from ..settings import model as settings
 from ..text import status as words
 from ..translate import gettext as _
+from ..verbs import Argument
 
 Json = dict[str, Any]
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -203,7 +204,9 @@ def checked(wanted: Json, node_id: str) -> None:
         raise ChecksFailed(findings)
 
 
-# Options that are times.
+def int_range(argument: Argument) -> click.IntRange:
+    """Return the option type with the bounds of a verb's argument."""
+    return click.IntRange(argument.schema["minimum"], argument.schema["maximum"])
 
 
 class Time(click.types.IntParamType):

@@ -10,7 +10,6 @@ from contextlib import suppress
 import click
 
 from ..arbiter import text as arbiter_words
-from ..control import MAX_MAINTENANCE_S
 from ..errors import Finding, RequestRefused
 from ..extension import state
 from ..files import text as files_words
@@ -24,7 +23,8 @@ from ..settings import model as settings
 from ..text import promise as text_promise
 from ..text import status as words
 from ..translate import gettext as _
-from .base import Json, Time, Typed, call, checked, command, ends, print_finding, print_json, say
+from ..verbs import EVENT_LIMIT, MAINTENANCE_TIME
+from .base import Json, Time, Typed, call, checked, command, ends, int_range, print_finding, print_json, say
 
 # ---- forming ----
 
@@ -197,7 +197,7 @@ def _print_cluster(found: Json) -> None:
 
 
 @command
-@click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
+@click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
 def events(limit: int, before: int | None, as_json: bool) -> None:
     """List what happened, newest first, with the evidence."""
@@ -274,8 +274,8 @@ def take_over(by: str, yes: bool, as_json: bool) -> None:
 
 @command
 @click.argument("switch", type=click.Choice(["on", "off"]))
-@click.option("--duration-s", type=Time("s", click.IntRange(60, MAX_MAINTENANCE_S)), default=3600, show_default=True,
-              help=f"From 60 to {MAX_MAINTENANCE_S} s.")
+@click.option("--duration-s", type=Time("s", int_range(MAINTENANCE_TIME)), default=MAINTENANCE_TIME.schema["default"],
+              show_default=True, help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema))
 def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
     """Keep this gateway from taking over while somebody works on it."""
     answer = call("maintenance", on=True, duration_s=duration_s) if switch == "on" else call("maintenance", on=False)

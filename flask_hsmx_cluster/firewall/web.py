@@ -13,6 +13,7 @@ from ..web import page as web_page
 from ..web.access import needs
 from ..web.page import Answer, json_error
 from . import text as firewall_words
+from .rules import MOST_PEERS
 
 #: The forms in which the rules are shown, and their titles.
 _FORMS = ("nftables", "iptables")
@@ -55,4 +56,4 @@ def api() -> Response:
 def _named() -> list[str]:
     """Return the other gateway's addresses as far as the request names them: ``?peer=``, several or one list."""
     found: list[Any] = [one for text in request.args.getlist("peer") for one in text.replace(",", " ").split()]
-    return [one[:64] for one in found[:8]]
+    return [one[:64] for one in found[:MOST_PEERS]]

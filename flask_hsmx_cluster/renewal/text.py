@@ -12,12 +12,13 @@ from typing import Any
 from ..services.text import SIGNS, Kind
 from ..text import status as words
 from ..translate import gettext as _
+from ..verbs import RENEWAL_KIND
 
 Json = dict[str, Any]
 #: By state of a step its sign, so that colour is never the only one.
 STEP_SIGNS = {"done": "✓", "now": "▶", "next": "○"}
 #: What can be renewed, in the order of the page.
-KINDS = ("certificate", "firmware", "extension")
+KINDS = tuple(RENEWAL_KIND.schema["enum"])
 
 
 @dataclass(frozen=True)

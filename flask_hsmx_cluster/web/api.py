@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, request
@@ -15,103 +16,83 @@ from flask_wtf.csrf import validate_csrf
 from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
-from .. import verbs
-from ..control import VERBS, read_json
+from ..control import read_json
 from ..errors import ClusterError, RequestRefused
-from ..extension import Action, state
 from ..networks import alias_import
 from ..settings import model as settings
 from ..settings import rest_input
-from ..verbs import Schema
+from ..verbs import ADMINISTER, BOOLEAN, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
 from .access import needs
 from .host_compatibility import whole
-from .page import json_error
+from .page import call, json_error
 
 #: Longest request, bytes: settings, and what is said of them.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
-#: Path under ``/api``: the verb asked with GET.
-_READ = {
-    "status": "status", "settings": "settings", "ports": "ports", "peer-ports": "peer_ports", "events": "events",
-    "renewal": "renewal",
-    "data/verify": "verified",
-}
-#: Path under ``/api``: the verb called with POST, and the types of its arguments.
-WRITE: dict[str, tuple[str, dict[str, type]]] = {
-    "settings": ("propose", {"settings": dict, "base_revision": int}),
-    "preflight": ("preflight", {"settings": dict}),
-    "create": ("create", {"settings": dict}),
-    "pairing-code": ("pairing_code", {}),
-    "join": ("join", {"address": str, "code": str, "ends": dict}),
-    "leave": ("leave", {"force": bool}),
-    "replace": ("replace", {}),
-    "data/verify": ("verify", {}),
-    "data/quarantine/reapply": ("reapply", {"row_id": int, "overwrite": bool, "node": str, "seen": str}),
-    "data/quarantine/discard": ("discard", {"ids": list, "node": str}),
-    "data/quarantine/sweep": (
-        "sweep", {"action": str, "ids": list, "upto": int, "node": str, "table": str, "batch": str}),
-    "data/quarantine/sweep-stop": ("sweep_stop", {"node": str}),
-    "data/aside/delete": ("aside_delete", {"name": str, "node": str}),
-    "files/sync": ("files_sync", {}),
-    "files/allow-deletions": ("files_allow", {"tree": str}),
-    "failover": ("failover", {}),
-    "take-over": ("take_over", {"by": str}),
-    "agent/restart": ("restart", {"within_s": int}),
-    "renewal/look": ("renewal_look", {}),
-    "renewal/begin": ("renewal_begin", {"kind": str}),
-    "renewal/end": ("renewal_end", {}),
-    "pppoe": ("pppoe", {"name": str, "connect": bool}),
-    "notify/test": ("notify_test", {"name": str}),
-    "maintenance": ("maintenance", {"on": bool, "duration_s": int}),
-    "resolve-conflict": ("resolve_conflict", {"keep": str}),
-}
-#: Arguments of ``/api/aliases``, which reads a list and then proposes settings.
-ALIASES: dict[str, type] = {"lines": str, "port": str, "dry_run": bool}
 _WHOLE = re.compile("-?[0-9]{1,19}")
+_ALIAS_ARGUMENTS = {
+    "lines": Argument(str, {
+        "type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."}),
+    "port": Argument(str, {"type": "string", "description": "Of the lines that name none."}).optional(),
+    "dry_run": BOOLEAN.optional(),
+}  # fmt: skip
+_ALIASES = Verb("aliases", ADMINISTER, rest="POST aliases",
+                summary="Add a list of IP aliases, or say what it would add", arguments=_ALIAS_ARGUMENTS)  # fmt: skip
+#: Requests that the web app answers itself; the agent has no such verbs.
+_WEB_ONLY = (
+    _ALIASES,
+    Verb("interfaces", VIEW, rest="GET interfaces", summary="Own addresses of both gateways"),
+    Verb("promise", VIEW, rest="GET promise", summary="What each fault may cost"),
+    Verb("data", VIEW, rest="GET data", summary="How the shared data is"),
+    Verb("coverage", VIEW, rest="GET data/coverage", summary="What is shared of each table"),
+    Verb("export", VIEW, rest="GET data/quarantine/export", summary="All rows as a file",
+         arguments={**ROW_FILTER, "format": choice("json", "csv").optional(default="json")}),
+    Verb("openapi", VIEW, rest="GET openapi.json", summary="This description"),
+)  # fmt: skip
+#: Every request of the REST API, by path under ``api/`` and method.
+OPERATIONS = {(verb.rest.split()[1], verb.rest.split()[0]): verb for verb in (*VERBS.values(), *_WEB_ONLY) if verb.rest}
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add one view for each path."""
-    for path, verb in _READ.items():
-        blueprint.add_url_rule(f"/api/{path}", f"api_get_{verb}", _reader(verb), methods=["GET"])
-    for path, (verb, types) in WRITE.items():
-        blueprint.add_url_rule(f"/api/{path}", f"api_post_{verb}", _writer(verb, types), methods=["POST"])
-    add = _writer("propose", ALIASES, lambda arguments: alias_import.add(state().call, **arguments))
-    blueprint.add_url_rule("/api/aliases", "api_post_aliases", add, methods=["POST"])
+    """Add a view for each verb that has a path and no view of its own."""
+    for (path, method), verb in OPERATIONS.items():
+        if verb.name in VERBS and not verb.own_view:
+            view = _reader(verb) if method == "GET" else _writer(verb, partial(call, verb.name))
+            blueprint.add_url_rule(f"/api/{path}", view_func=view, methods=[method])
+    add_aliases = _writer(_ALIASES, partial(alias_import.add, call))
+    blueprint.add_url_rule("/api/aliases", view_func=add_aliases, methods=["POST"])
 
 
-def _reader(verb: str) -> Callable[[], Response]:
-    @needs("view")
+def _reader(verb: Verb) -> Callable[[], Response]:
+    @needs(verb.permission)
     def view() -> Response:
+        query = {name: request.args.get(name, argument.schema.get("default"), type=argument.kind)
+                 for name, argument in (verb.query or verb.arguments).items()}  # fmt: skip
+        arguments = {name: value for name, value in query.items() if value is not None or verb.arguments[name].nullable}
         try:
-            return jsonify(state().call(verb, **(_page() if verb == "events" else {})))
+            return jsonify(call(verb.name, **arguments))
         except ClusterError as error:
             return json_error(error)
 
-    view.__name__ = f"api_get_{verb}"
+    view.__name__ = f"api_get_{verb.name}"
     return view
 
 
-def _writer(
-    verb: str, types: dict[str, type], through: Callable[[dict[str, Any]], dict[str, Any]] | None = None
-) -> Callable[[], Response]:
-    action: Action = "administer" if VERBS[verb].changes else "view"
-
-    @needs(action)
+def _writer(verb: Verb, carry_out: Callable[..., dict[str, Any]]) -> Callable[[], Response]:
+    @needs(verb.permission)
     def view() -> Response:
         if not _sent_on_purpose():
             return json_error(RequestRefused(
                 "The request could have been made by another site.",
                 "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken."), 403)
         try:
-            arguments = _arguments(types)
-            return jsonify(through(arguments) if through else state().call(verb, **arguments))
+            return jsonify(carry_out(**_arguments(verb.arguments)))
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
         except RequestEntityTooLarge:
             return json_error(RequestRefused(
                 "The body is longer than the app allows.", "Send less, or raise its MAX_CONTENT_LENGTH."), 413)
 
-    view.__name__ = f"api_post_{verb}"
+    view.__name__ = f"api_post_{verb.name}"
     return view
 
 
@@ -133,7 +114,7 @@ def _sent_on_purpose() -> bool:
     return True
 
 
-def _arguments(types: dict[str, type]) -> dict[str, Any]:
+def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     if (request.content_length or 0) > MAX_BODY:
         raise _Malformed(f"The body is longer than {MAX_BODY} bytes.")
     if (data := whole()) is None:
@@ -147,12 +128,12 @@ def _arguments(types: dict[str, type]) -> dict[str, Any]:
         raise _Malformed("The body is not a JSON object.")
     # Flask-Security takes a user's token from the body, too.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
-    rest_input.respell(body, lambda: {port["name"] for port in state().call("ports")["ports"]})
+    rest_input.respell(body, lambda: {port["name"] for port in call("ports")["ports"]})
     for name, value in body.items():
-        if name not in types:
-            raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(types) or 'none'}.")
-        if type(value) is not types[name]:
-            raise _Malformed(f"The argument {name!r} must be a {types[name].__name__}.")
+        if name not in known:
+            raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(known) or 'none'}.")
+        if type(value) is not known[name].kind:
+            raise _Malformed(f"The argument {name!r} must be a {known[name].kind.__name__}.")
     if "ends" in body:
         rest_input.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:
@@ -161,27 +142,15 @@ def _arguments(types: dict[str, type]) -> dict[str, Any]:
     return body
 
 
-def _page() -> dict[str, Any]:
-    """Return which events were asked for: ``?limit=`` (1 to 500) and ``?before=`` an id."""
-    return {"limit": request.args.get("limit", 100, type=int), "before": request.args.get("before", None, type=int)}
-
-
-# What a program asks with GET is held against the description: nothing that it forbids is taken, bent or left out.
-
-
-def path_of(rule: str) -> str:
-    """Return the path under ``api/`` of a route's rule, as the description writes it."""
-    return re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", rule.partition("/api/")[2])
-
-
 def check_query() -> Response | None:
-    """Refuse a request of the REST API whose query is against its description."""
+    """Refuse a GET request whose query violates its schema: a wrong value is neither clamped nor ignored."""
     endpoint = (request.endpoint or "").rpartition(".")[2]
     if request.method not in ("GET", "HEAD") or request.url_rule is None or not endpoint.startswith("api_"):
         return None
-    _summary, _answer, query = verbs.OPERATIONS[path_of(request.url_rule.rule), "GET"]
-    for name, schema in query.items():
-        problem = _problem(request.args.getlist(name), schema)
+    path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.partition("/api/")[2])
+    verb = OPERATIONS[path, "GET"]
+    for name, argument in (verb.query or verb.arguments).items():
+        problem = _problem(request.args.getlist(name), argument.schema)
         if problem:
             return json_error(RequestRefused(f"{name} {problem}."), 400)
     return None

@@ -29,7 +29,6 @@ from jinja2 import nodes
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, models
-from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import Config, ConfigVars
 from flask_hsmx_cluster.control import VERBS
@@ -97,7 +96,7 @@ def _names() -> Lines:
 
 def _module(module: ModuleType) -> Lines:
     for name, value in vars(module).items():
-        own = getattr(value, "__module__", module.__name__) == module.__name__
+        own = getattr(value, "__module__", module.__name__) == module.__name__ or name in getattr(module, "__all__", ())
         if name.startswith("_") or inspect.ismodule(value) or not own or name in ("annotations", "TYPE_CHECKING"):
             continue
         where = f"{module.__name__}.{name}"
@@ -280,7 +279,7 @@ def _control() -> Lines:
     """A web app may be of another version than its agent until it is restarted."""
     for name, verb in VERBS.items():
         yield f"verb {name}", "changes" if verb.changes else "shows"
-        for argument, one in control_server.ARGUMENTS[name].items():
+        for argument, one in verb.arguments.items():
             yield f"verb {name} {argument}", "required" if one.required else "optional"
 
 

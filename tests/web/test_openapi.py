@@ -13,7 +13,6 @@ from flask import Flask
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 
-from flask_hsmx_cluster import verbs
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError
@@ -82,7 +81,7 @@ def test_every_route_is_in_it_and_nothing_else(app: Flask, document: Json) -> No
         for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
     }  # fmt: skip
     told = {(path, method.upper()) for path, methods in document["paths"].items() for method in methods}
-    assert told == rules == {(f"/{path}", method) for path, method in verbs.OPERATIONS}
+    assert told == rules == {(f"/{path}", method) for path, method in api.OPERATIONS}
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
@@ -99,11 +98,11 @@ def test_only_who_may_view_gets_it(make_app: Any, agent: FakeAgent) -> None:
     assert answer.status_code == 403 and answer.json["error"]["code"] == "not_allowed" and asked == ["view"]
 
 
-@pytest.mark.parametrize("path", sorted(api.WRITE))
+@pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
 def test_its_arguments_are_those_of_the_agent(path: str, document: Json) -> None:
     """The web app takes nothing that the agent refuses by its form, as far as types and whether it must be there."""
-    verb, _types = api.WRITE[path]
-    table = control_server.ARGUMENTS[verb]
+    verb = api.OPERATIONS[path, "POST"].name
+    table = VERBS[verb].arguments
     operation = document["paths"][f"/{path}"]["post"]
     body = operation["requestBody"]["content"]["application/json"]["schema"]
     assert set(body["properties"]) == set(table)
@@ -131,7 +130,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
     ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
     told: list[tuple[str, Json | None]] = [
         ("take-over", {"by": "night manager"}), ("agent/restart", {"within_s": 20}),
-        *((path, None) for path, method in verbs.OPERATIONS if method == "GET" and "{" not in path),
+        *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
         ("data/quarantine/1", None),
         ("preflight", {"settings": cluster_settings()}),
         ("settings", {"settings": cluster_settings(), "base_revision": 1}),
@@ -155,7 +154,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         method = "GET" if body is None else "POST"
         done.add((known, method))
         schema[f"/{known}"][method].validate_response(_response(answer))
-    assert set(verbs.OPERATIONS) - done <= {("replace", "POST")}
+    assert set(api.OPERATIONS) - done <= {("replace", "POST")}
 
 
 def _response(answer: Any) -> Any:
@@ -203,12 +202,12 @@ def test_no_request_gets_an_answer_that_it_does_not_describe(
             ask()
         except Unsatisfiable:  # there is nothing that could be wrong with a request that has no arguments
             assert mode == "NEGATIVE" and not operation.body
-    assert tried >= len(verbs.OPERATIONS) / 2
+    assert tried >= len(api.OPERATIONS) / 2
 
 
 def test_what_another_sites_page_can_send_changes_nothing(client: Any, agent: FakeAgent) -> None:
     scene(agent)
-    for path, method in verbs.OPERATIONS:
+    for path, method in api.OPERATIONS:
         if method == "POST":
             for options in ({"json": {}}, {"data": "{}", "content_type": "text/plain", "headers": HEADERS}):
                 answer = client.post(f"{PREFIX}/api/{path}", **options)

@@ -8,7 +8,7 @@ from typing import Any
 from unittest import mock
 
 from flask_hsmx_cluster.agent import control_server
-from flask_hsmx_cluster.agent.control_server import ARGUMENTS, ControlServer
+from flask_hsmx_cluster.agent.control_server import ControlServer
 from flask_hsmx_cluster.agent.store.store import PeerFacts
 from flask_hsmx_cluster.control import MAX_LINE, VERBS
 from flask_hsmx_cluster.errors import ClusterError
@@ -49,8 +49,8 @@ class Fuzzed(Target):
         settings = self._of.world.a.service.settings()["settings"]
         samples = {**_SAMPLES, "settings": {**settings, "advanced": {**settings["advanced"], "heartbeat_ms": 200}}}
         return [
-            self._of.generic(line({"verb": verb, "arguments": {name: samples[name] for name in table}}))
-            for verb, table in ARGUMENTS.items()
+            self._of.generic(line({"verb": verb.name, "arguments": {name: samples[name] for name in verb.arguments}}))
+            for verb in VERBS.values()
         ]
 
     def take(self, data: bytes) -> bool:

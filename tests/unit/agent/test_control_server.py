@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import json
 import os
 import select
@@ -16,9 +17,10 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.agent.control_server import ARGUMENTS, ControlServer
+from flask_hsmx_cluster.agent.control_server import ControlServer
 from flask_hsmx_cluster.control import (
     MAX_FINDINGS,
     MAX_LINE,
@@ -30,6 +32,8 @@ from flask_hsmx_cluster.control import (
 )
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.heartbeat.selector import LoopEnded, LoopSilent
+from flask_hsmx_cluster.renewal.guide import KINDS
+from flask_hsmx_cluster.replication.quarantine.bulk import ACTIONS
 from tests.waiting import within
 
 
@@ -42,7 +46,7 @@ class FakeService:
         self.failure: Exception | None = None
 
     def __getattr__(self, verb: str) -> Any:
-        if verb not in ARGUMENTS:
+        if verb not in VERBS:
             raise AttributeError(verb)
 
         def carry_out(**arguments: Any) -> dict[str, Any]:
@@ -107,9 +111,19 @@ def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
 def test_every_verb_of_the_client_is_served_and_no_other() -> None:
     from flask_hsmx_cluster.agent.api import AgentAPI
 
-    assert set(ARGUMENTS) == set(VERBS)
-    for verb in ARGUMENTS:
-        assert callable(getattr(AgentAPI, verb))
+    for verb in VERBS.values():
+        signature = inspect.signature(getattr(AgentAPI, verb.name))
+        signature.bind(None, **verb.arguments)
+        signature.bind(None, **{name: None for name, argument in verb.arguments.items() if argument.required})
+        for name, argument in verb.arguments.items():
+            if "default" in argument.schema and name in signature.parameters:
+                assert signature.parameters[name].default == argument.schema["default"], (verb.name, name)
+
+
+def test_the_table_names_signals_and_choices_that_exist() -> None:
+    assert all(hasattr(signals, verb.signal[0]) for verb in VERBS.values() if verb.signal)
+    assert set(VERBS["renewal_begin"].arguments["kind"].schema["enum"]) == set(KINDS)
+    assert set(VERBS["sweep"].arguments["action"].schema["enum"]) == set(ACTIONS)
 
 
 def test_answers(server: ControlServer) -> None:
