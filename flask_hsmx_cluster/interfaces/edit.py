@@ -6,7 +6,7 @@ the other gateway tells of its ports is taken for hostile: any name, any number 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -249,6 +249,14 @@ def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[
     if besides:
         words.append(_("%(addresses)s is not of these settings", addresses=", ".join(besides)))
     return ReadBack(port, gateway, wanted, present, not missing and not besides, "; ".join(words))
+
+
+def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[Port] | None, ClusterError | None]:
+    """Return the peer's ports, or the error if it does not answer. ``call`` calls the agent."""
+    try:
+        return call("peer_ports")["ports"], None
+    except ClusterError as error:
+        return None, error
 
 
 def report(

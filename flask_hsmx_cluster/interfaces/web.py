@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from flask import Blueprint, Response, jsonify
 
 from ..errors import ClusterError
@@ -12,10 +10,8 @@ from ..web import page
 from ..web.access import needs
 from ..web.form_fields import Ports
 from ..web.forms import SettingsForm
-from ..web.page import call, json_error
-from . import config, edit, forms
-
-Json = dict[str, Any]
+from ..web.page import Json, call, json_error
+from . import config, edit
 
 
 def register(blueprint: Blueprint) -> None:
@@ -27,14 +23,17 @@ def register(blueprint: Blueprint) -> None:
 def api_interfaces() -> Response:
     """Return the section with what both kernels have, and what fetching would fill in."""
     try:
-        return jsonify(edit.report(call("settings"), page.ports(), *_asked()))
+        return jsonify(edit.report(call("settings"), page.ports(), *edit.ask_peer_ports(call)))
     except ClusterError as error:
         return json_error(error)
 
 
 def rows(held: Json, ports: Ports) -> Json:
     """Return the section's part of the data of a :class:`SettingsForm`."""
-    return {"interfaces": forms.data(_all(held, ports)[: config.MAX_INTERFACES])}
+    return {"interfaces": [
+        {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
+        for row in _all(held, ports)[: config.MAX_INTERFACES]
+    ]}
 
 
 def _all(held: Json, ports: Ports) -> list[edit.Row]:
@@ -51,14 +50,30 @@ def stated(form: SettingsForm, held: Json, ports: Ports) -> Json:
 
 
 def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
-    """Fill the other gateway's column with its present addresses; return what became of it, as kind and words."""
+    """Fill the peer's empty fields with its current addresses. Return notes, each as kind and text."""
     try:
         theirs = call("peer_ports")["ports"]
     except ClusterError as error:
         return [("warn", f"{error.message} {error.remedy}")]
     names = [row.form.port.data for row in form.interfaces]
-    told = edit.fetched(held["settings"], held["node_id"], form.peer_id, names, theirs)
-    return forms.fill(form.interfaces, told) or [("warn", _("There is nothing to fill in."))]
+    fetched = edit.fetched(held["settings"], held["node_id"], form.peer_id, names, theirs)
+    filled, notes = [], []
+    for row in form.interfaces:
+        port, field = row.form.port.data, row.form.other
+        found = "\n".join(fetched.found.get(port, ()))
+        if found and not field.data:
+            field.data = found
+            field.render_kw = {"class": "hsmx-fetched"}
+            filled.append(port)
+        elif found and found.split() != field.data.replace(",", " ").split():
+            notes.append(("warn", _("%(port)s: what stands here was kept. The other gateway has %(addresses)s.",
+                                    port=port, addresses=", ".join(found.split()))))
+        elif found:
+            notes.append(("ok", _("%(port)s: the other gateway has what stands here.", port=port)))
+    if filled:
+        notes.insert(0, ("ok", _("Filled in: %(ports)s. Nothing is saved yet.", ports=", ".join(filled))))
+    notes += [("warn", text) for text in fetched.unmatched]
+    return notes or [("warn", _("There is nothing to fill in."))]
 
 
 def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
@@ -73,15 +88,7 @@ def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
         "left_out": len(_all(held, ports)[config.MAX_INTERFACES :]),
     }  # fmt: skip
     if look:
-        peer_ports, error = _asked()
+        peer_ports, error = edit.ask_peer_ports(call)
         shown["read_back"] = edit.read_back(settings, node_id, ports, peer_ports)
         shown["unanswered"] = error
     return {"section": shown}
-
-
-def _asked() -> tuple[Ports | None, ClusterError | None]:
-    """Ask the other gateway for its ports; return why not, where it does not answer."""
-    try:
-        return call("peer_ports")["ports"], None
-    except ClusterError as error:
-        return None, error

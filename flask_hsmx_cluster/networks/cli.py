@@ -9,10 +9,11 @@ from typing import IO, TypeVar
 
 import click
 
-from ..cli.base import Json, call, cluster, command, in_force, print_finding, print_json, propose, save, say
-from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
+from ..cli.base import call, cluster, command, in_force, print_finding, print_json, propose, save, say
+from ..errors import ChecksFailed, Finding, RequestRefused
 from ..interfaces import edit as interfaces_edit
 from ..settings import parsing
+from ..settings.cli import save_change
 from ..text import status as text_status
 from ..text.status import unprobed
 from ..translate import gettext as _
@@ -68,7 +69,7 @@ def add(
     """Add a subscriber network: the gateway's ADDRESS in it, and the PORT, alike on both gateways."""
     address, port = _address_and_port(address, port, *more)
     row = _typed("networks.address", lambda: edit.network(address, port, name, advertise or "", dns, _ports()))
-    _save(lambda settings: edit.added(settings, "networks", [row]), as_json)
+    save_change(lambda settings: edit.added(settings, "networks", [row]), as_json)
 
 
 @_network_command
@@ -82,7 +83,7 @@ def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
     DHCPv6 for addresses.
     """
     word = "" if kind == "none" else kind
-    _save(lambda settings: _typed(
+    save_change(lambda settings: _typed(
         "networks.advertise", lambda: edit.with_advertisements(settings, address, word, dns)), as_json)
 
 
@@ -95,7 +96,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json
     """Add an IP alias: one more ADDRESS of the active gateway, or a range such as 10.0.0.7-9, on PORT."""
     address, port = _address_and_port(address, port, *more)
     rows = _typed("aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, _ports()))
-    _save(lambda settings: edit.added(settings, "aliases", rows), as_json)
+    save_change(lambda settings: edit.added(settings, "aliases", rows), as_json)
 
 
 @_network_command
@@ -139,7 +140,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_j
     words = [destination, via, *more]
     target, router = " ".join(words[:-1]).removesuffix(" via"), words[-1]
     row = _typed("routes.destination", lambda: edit.route(target, router, port, _ports()))
-    _save(lambda settings: edit.added(settings, "routes", [row]), as_json)
+    save_change(lambda settings: edit.added(settings, "routes", [row]), as_json)
 
 
 @_network_command
@@ -152,13 +153,13 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
     if names == ("-",):
         names = tuple(line for line in _text(sys.stdin.buffer).splitlines()
                       if not line.startswith(_BELOW) or parsing.address_in(parsing.tidy(line).partition(" ")[0]))
-    _save(lambda settings: edit.removed(settings, names), as_json)
+    save_change(lambda settings: edit.removed(settings, names), as_json)
 
 
 @_network_command
 def interfaces(as_json: bool) -> None:
     """Show the own addresses of both gateways: as they are to be, and as both kernels have them."""
-    told = interfaces_edit.report(in_force(), call("ports")["ports"], *_peer_ports())
+    told = interfaces_edit.report(in_force(), call("ports")["ports"], *interfaces_edit.ask_peer_ports(call))
     if as_json:
         return print_json(told)
     for row in told["interfaces"]:
@@ -196,7 +197,7 @@ def set_interface(
 @_network_command
 def fetch_interfaces(as_json: bool) -> None:
     """Take the other gateway's present addresses over into the settings, for ports of identical names."""
-    held, (peer_ports, error) = in_force(), _peer_ports()
+    held, (peer_ports, error) = in_force(), interfaces_edit.ask_peer_ports(call)
     if error is not None:
         raise error
     told = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
@@ -216,14 +217,6 @@ def fetch_interfaces(as_json: bool) -> None:
         answer = propose(held, wanted)
         return print_json({**answer, "filled": filled, "unmatched": told["unmatched"]})
     return save(held, wanted, as_json)
-
-
-def _peer_ports() -> tuple[list[Json] | None, ClusterError | None]:
-    """Ask the other gateway for its ports; return why not, where it does not answer."""
-    try:
-        return call("peer_ports")["ports"], None
-    except ClusterError as error:
-        return None, error
 
 
 def _print_entry(one: edit.Entry) -> None:
@@ -258,8 +251,3 @@ def _typed(field: str, read: Callable[[], T]) -> T:
         return read()
     except ValueError as error:
         raise ChecksFailed([Finding("malformed", str(error), _("Write it as `--help` says."), field)]) from None
-
-
-def _save(edit: Callable[[Json], Json], as_json: bool) -> None:
-    held = in_force()
-    save(held, edit(held["settings"]), as_json)

@@ -1,36 +1,36 @@
-"""The page *Notifications*, and the form of each kind of target."""
+"""The page *Notifications*, its forms, and the texts that it shares with the command line."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
-from flask import Blueprint, flash, redirect, url_for
-from wtforms import BooleanField, Field, PasswordField, StringField
+from flask import Blueprint, flash
+from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
-from ..settings import model as settings
+from ..settings import model
+from ..settings.fields import NamedEntries
 from ..translate import gettext as _
-from ..web import page as web_page
 from ..web.access import needs
-from ..web.form_fields import ChoiceField, clean, number
+from ..web.entries import EntryForm, EntryPage
+from ..web.form_fields import ChoiceField, clean, number, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, call, demand
-from . import config, edit, rules
+from ..web.page import FLASH, Answer, Json, call, demand
+from . import config, rules
+
+TARGETS = NamedEntries(
+    config.KEY, config.MAX_TARGETS,
+    missing=lambda name: _("There is no notification target %(name)s.", name=name),
+    taken=lambda name: _("There is a target named %(name)s already.", name=name),
+)  # fmt: skip
+_text = trimmed(config.LONGEST + 1)
 
 
-def _text(text: str | None) -> str:
-    """Keep one character more than fits, so that what is too long is refused and not cut."""
-    return (text or "").strip()[: config.LONGEST + 1]
+class TargetForm(EntryForm):
+    """The fields that every kind of target has."""
 
-
-def _long(text: str | None) -> str:
-    return (text or "").strip()[: (config.LONGEST + 1) * (config.MAX_RECIPIENTS + 1)]
-
-
-class TargetForm(RevisionForm):
-    """What every target has. A password that was typed is never sent back; an empty one leaves what is stored."""
-
-    kind = ""
+    defaults = {**vars(config.Target("", "", "")), "recipients": ""}
     name = StringField(filters=[clean])
     address = StringField(filters=[_text])
     least = ChoiceField(default="warning")
@@ -41,46 +41,23 @@ class TargetForm(RevisionForm):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         for field in self:
-            field.id = f"{self.kind}-{field.id}"  # the three forms stand on one page
+            field.id = f"{self.kind}-{field.id}"  # the three forms are on one page
         self.least.choices = [
             ("warning", _("Warnings and critical ones")), ("critical", _("Critical ones only")),
             ("info", _("Everything, information too")),
         ]  # fmt: skip
 
-    def row(self, name: str | None = None) -> dict[str, Any]:
-        """Return what was typed as it stands in settings.
-
-        :param name: of the target that is changed; None: a new one, whose name was typed.
-        """
-        row = config.Target("", self.kind, "").as_dict()
-        typed = {key: self[key].data for key in row if key in self and key != "kind"}
-        row |= {key: value for key, value in typed.items() if value is not None}
-        if "recipients" in typed:
-            row["recipients"] = edit.recipients(typed["recipients"] or "")
-        if "fingerprint" in typed:
-            row["fingerprint"] = edit.fingerprint(typed["fingerprint"] or "")
-        return {**row, "name": self.name.data if name is None else name}
-
-    @classmethod
-    def shown(cls, row: dict[str, Any], revision: int) -> TargetForm:
-        """Return the form of a target that is to be changed."""
-        data = {**row, "recipients": ", ".join(row["recipients"]), "base_revision": str(revision)}
-        return cls(formdata=None, data=data)
-
-    def _field(self, path: list[str]) -> Field | None:
-        name = path[-1]
-        return self[name] if name in self else None  # noqa: SIM401 - a form has no get
+    def row(self) -> Json:
+        return {**normalised(super().row()), "kind": self.kind}
 
 
 class MailForm(TargetForm):
-    """E-mail."""
-
     kind = "mail"
     security = ChoiceField(default="starttls")
     user = StringField(filters=[_text])
     password = PasswordField()
     sender = StringField(filters=[_text])
-    recipients = StringField(filters=[_long])
+    recipients = StringField(filters=[trimmed((config.LONGEST + 1) * (config.MAX_RECIPIENTS + 1))])
     fingerprint = StringField(filters=[_text])
 
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -92,117 +69,86 @@ class MailForm(TargetForm):
 
 
 class WebhookForm(TargetForm):
-    """An HTTP POST."""
-
     kind = "webhook"
     password = PasswordField()
     fingerprint = StringField(filters=[_text])
 
 
 class SyslogForm(TargetForm):
-    """Syslog."""
-
     kind = "syslog"
 
 
-FORMS: dict[str, type[TargetForm]] = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
+class TargetsPage(EntryPage):
+    endpoint, edit_template, entries = "notifications", "notification_edit", TARGETS
+    forms = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
 
+    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
+        status = call("status")
+        return {
+            "status": status, "forms": list(forms.values()), "opened": sent.kind if sent else "",
+            "targets": TARGETS.rows(self.settings), "standing": TARGETS.by_name(status),
+            "edits": {"in_words": describe_state},
+        }
 
-# The page *Notifications*: who is told of alarms, how that works, and a test.
+    def find(self, name: str, kind: str) -> tuple[str, Json]:
+        row = TARGETS.named(self.settings, name)
+        return row["kind"], {**row, "recipients": ", ".join(row["recipients"])}
+
+    def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
+        path = TARGETS.path(wanted, form.row()["name"])
+        return [finding for finding in rules.check(model.from_dict(wanted)) if finding.field.startswith(path)]
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the pages."""
-    for path, view, method in (
-        ("/notifications", notifications, "GET"),
-        ("/notifications/<any(mail, webhook, syslog):kind>", add_target, "POST"),
-        ("/notifications/target/<name>", edit_target, "GET"),
-        ("/notifications/target/<name>", change_target, "POST"),
-        ("/notifications/target/<name>/remove", remove_target, "POST"),
-        ("/notifications/target/<name>/test", test_target, "POST"),
-    ):
-        blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-
-
-@needs("view")
-def notifications() -> Answer:
-    """Show the targets."""
-    held = call("settings")
-    return _list_page(held) if held["formed"] else redirect(url_for(".index"))
-
-
-@needs("administer")
-def add_target(kind: str) -> Answer:
-    """Add one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    form = FORMS[kind]()
-    code = _save(form, held, None)
-    return redirect(url_for(".notifications"), 303) if code is None else _list_page(held, code, form)
-
-
-@needs("administer")
-def edit_target(name: str) -> Answer:
-    """Show one to be changed."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    row = edit.named(held["settings"], name)
-    return _edit_page(held, name, FORMS[row["kind"]].shown(row, held["revision"]))
-
-
-@needs("administer")
-def change_target(name: str) -> Answer:
-    """Change one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    form = FORMS[edit.named(held["settings"], name)["kind"]]()
-    code = _save(form, held, name)
-    return redirect(url_for(".notifications"), 303) if code is None else _edit_page(held, name, form, code)
-
-
-@needs("administer")
-def remove_target(name: str) -> Answer:
-    """Remove one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"), 303)
-    web_page.remove(held, lambda: edit.removed(held["settings"], name))
-    return redirect(url_for(".notifications"), 303)
+    target = "/notifications/target/<name>"
+    TargetsPage.register(
+        blueprint, index=("/notifications", "notifications"),
+        add=("/notifications/<any(mail, webhook, syslog):kind>", "add_target"),
+        edit=(target, "edit_target"), change=(target, "change_target"), remove=(f"{target}/remove", "remove_target"),
+    )
+    blueprint.post(f"{target}/test")(test_target)
 
 
 @needs("administer")
 def test_target(name: str) -> Answer:
-    """Send a test message, and show what the server said."""
+    """Send a test message, and show the server's reply."""
     demand(RevisionForm())
-    flash(edit.tested(name, call("notify_test", name=name)), FLASH)
-    return redirect(url_for(".notifications"), 303)
+    flash(describe_test(name, call("notify_test", name=name)), FLASH)
+    return TargetsPage.to_list()
 
 
-def _save(form: TargetForm, held: dict[str, Any], name: str | None) -> int | None:
-    def check(wanted: dict[str, Any]) -> list[Finding]:
-        mine = f"notify.{edit.position(wanted, form.row(name)['name'])}."
-        return [one for one in rules.check(settings.from_dict(wanted)) if one.field.startswith(mine)]
-
-    return web_page.save(form, held, lambda: edit.saved(held["settings"], form.row(name), new=name is None), check)
-
-
-def _list_page(held: dict[str, Any], code: int = 200, wrong: TargetForm | None = None) -> tuple[str, int]:
-    revision, status = {"base_revision": str(held["revision"])}, call("status")
-    forms = [wrong if wrong is not None and wrong.kind == kind else form(formdata=None, data=revision)
-             for kind, form in FORMS.items()]  # fmt: skip
-    page = web_page.page(
-        "notifications", status=status, held=held, forms=forms, opened=wrong.kind if wrong else "", edits=edit,
-        targets=edit.targets(held["settings"]), standing=edit.standing(status),
-        action=RevisionForm(formdata=None, data=revision),
-    )
-    return page, code
+def normalised(typed: Json) -> Json:
+    """Return input in its stored form: the recipients as a list, the fingerprint as bare hexadecimal digits."""
+    row = dict(typed)
+    if row.get("recipients") is not None:
+        row["recipients"] = row["recipients"].replace(",", " ").replace(";", " ").split()
+    if row.get("fingerprint"):
+        row["fingerprint"] = row["fingerprint"].lower().removeprefix("sha256:").replace(":", "").replace(" ", "")
+    return row
 
 
-def _edit_page(held: dict[str, Any], name: str, form: TargetForm, code: int = 200) -> tuple[str, int]:
-    revision = {"base_revision": str(held["revision"])}
-    page = web_page.page("notification_edit", held=held, form=form, name=name,
-                      action=RevisionForm(formdata=None, data=revision))
-    return page, code
+def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
+    """Return sign, kind (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
+    if not row["enabled"]:
+        return "–", "", _("Switched off.")
+    if state is None:
+        return "…", "", _("Not known here yet.")
+    if state["failures"]:
+        return "✕", "bad", _("Not reached %(n)s times in a row: %(why)s", n=state["failures"], why=state["error"])
+    if state["error"]:
+        return "!", "warn", _("Not everything was delivered: %(why)s", why=state["error"])
+    if state["waiting"]:
+        return "…", "warn", _("%(n)s messages wait to be sent.", n=state["waiting"])
+    if not state["speaks"]:
+        return "✓", "ok", _("The other gateway tells people: it is the active one.")
+    if state["delivered_s"] is None:
+        return "✓", "ok", _("Nothing was sent since this gateway's agent was started.")
+    return "✓", "ok", _("Everything was delivered.")
+
+
+def describe_test(name: str, answer: Json) -> str:
+    if answer["delivered"]:
+        return _("%(name)s, sent by %(gateway)s: delivered. %(answer)s", name=name, gateway=answer["gateway"],
+                 answer=answer["answer"])  # fmt: skip
+    return _("%(name)s, sent by %(gateway)s: not delivered. %(answer)s", name=name, gateway=answer["gateway"],
+             answer=answer["answer"])  # fmt: skip

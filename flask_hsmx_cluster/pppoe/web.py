@@ -1,178 +1,97 @@
-"""The page *PPPoE connections*, and its form."""
+"""The page *PPPoE connections*, its form, and the texts that it shares with the command line."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
 
-from flask import Blueprint, flash, redirect, url_for
-from wtforms import BooleanField, Field, Form, PasswordField, StringField
-from wtforms.validators import StopValidation
+from flask import Blueprint, flash
+from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
-from ..settings import model as settings
-from ..settings import rules
+from ..settings.fields import NamedEntries
 from ..translate import gettext as _
-from ..web import page as web_page
 from ..web.access import needs
-from ..web.form_fields import PortField, Ports, clean, number
+from ..web.entries import EntryForm, EntryPage
+from ..web.form_fields import PortField, clean, number, parsed_by, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, call, demand
-from . import config, edit
+from ..web.page import FLASH, Answer, Json, call, demand, ports
+from . import config
+
+CONNECTIONS = NamedEntries(
+    config.KEY, config.MAX_CONNECTIONS,
+    missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
+    taken=lambda name: _("There is a connection named %(name)s already.", name=name),
+)  # fmt: skip
+_text = trimmed(config.LONGEST + 1)
 
 
-def _text(text: str | None) -> str:
-    """Keep one character more than fits, so that what is too long is refused and not cut."""
-    return (text or "").strip()[: config.LONGEST + 1]
+@parsed_by
+def _printable(text: str) -> None:
+    """Check a text for pppd. The message does not repeat it: it may be a password."""
+    if len(text.encode()) > config.LONGEST or not text.isprintable():
+        raise ValueError(_("At most %(n)s bytes, of signs that can be printed.", n=config.LONGEST))
 
 
-class _Words:
-    """Checks a text that goes to pppd. What was typed is not repeated: it may be a password."""
-
-    def __call__(self, form: Form, field: Field) -> None:
-        text = field.data or ""
-        if len(text.encode()) > config.LONGEST or not text.isprintable():
-            raise StopValidation(_("At most %(n)s bytes, of signs that can be printed.", n=config.LONGEST))
-
-
-class PPPoEForm(RevisionForm):
-    """Add or change one. A password that was typed is never sent back; an empty one leaves what is stored."""
-
+class PPPoEForm(EntryForm):
+    defaults = vars(config.Connection("", "", "", ""))
     name = StringField(filters=[clean])
     port = PortField()
-    user = StringField(filters=[_text], validators=[_Words()])
-    password = PasswordField(validators=[_Words()])
-    service = StringField(filters=[_text], validators=[_Words()])
-    concentrator = StringField(filters=[_text], validators=[_Words()])
+    user = StringField(filters=[_text], validators=[_printable])
+    password = PasswordField(validators=[_printable])
+    service = StringField(filters=[_text], validators=[_printable])
+    concentrator = StringField(filters=[_text], validators=[_printable])
     mtu = number(config.MTU)
     default_route = BooleanField(default=True)
     enabled = BooleanField(default=True)
 
-    def offer(self, ports: Ports) -> None:
-        """Say which ports there are. One that only the other gateway has is taken, too."""
-        self.port.suggest(ports)
 
-    def row(self, name: str | None = None) -> dict[str, Any]:
-        """Return what was typed as it stands in settings.
+class PPPoEPage(EntryPage):
+    endpoint, edit_template, entries = "pppoe", "pppoe_edit", CONNECTIONS
+    forms = {"": PPPoEForm}
 
-        :param name: of the connection that is changed; None: a new one, whose name was typed.
-        """
+    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
+        (form,), status = forms.values(), call("status")
+        form.port.suggest(ports())
         return {
-            **{key: self[key].data or "" for key in ("port", "user", "password", "service", "concentrator")},
-            **{key: self[key].data for key in ("mtu", "default_route", "enabled")},
-            "name": self.name.data if name is None else name,
+            "status": status, "form": form, "opened": sent is not None,
+            "connections": CONNECTIONS.rows(self.settings), "standing": CONNECTIONS.by_name(status),
+            "edits": {"sign": _sign, "capital": lambda text: text[:1].upper() + text[1:], "unknown": unknown_state},
         }
 
-    def _field(self, path: list[str]) -> Field | None:
-        name = path[-1]
-        return self[name] if name in self else None  # noqa: SIM401 - a form has no get
+    def edit_context(self, form: EntryForm, name: str) -> Json:
+        form.port.suggest(ports())  # a port that only the peer has is accepted, too
+        return super().edit_context(form, name)
 
-
-def wishes() -> dict[str, str]:
-    """Return what an operator can want of a connection, and how it was done, in words."""
-    return {"connect": _("%(name)s is dialled now."), "disconnect": _("%(name)s is disconnected until the role moves.")}
-
-
-# The page *PPPoE connections*: what they are, how they are, and what an operator wants of them.
+    def check(self, form: EntryForm, wanted: Json) -> list[Finding]:
+        path, findings = CONNECTIONS.path(wanted, form.row()["name"]), super().check(form, wanted)
+        return [finding for finding in findings if finding.blocking or finding.field.startswith(path)]
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the pages."""
-    for path, view, method in (
-        ("/pppoe", pppoe, "GET"),
-        ("/pppoe", add_pppoe, "POST"),
-        ("/pppoe/<name>", edit_pppoe, "GET"),
-        ("/pppoe/<name>", change_pppoe, "POST"),
-        ("/pppoe/<name>/remove", remove_pppoe, "POST"),
-        ("/pppoe/<name>/<any(connect, disconnect):wish>", command_pppoe, "POST"),
-    ):
-        blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-
-
-@needs("view")
-def pppoe() -> Answer:
-    """Show them."""
-    held = call("settings")
-    return _list_page(held) if held["formed"] else redirect(url_for(".index"))
-
-
-@needs("administer")
-def add_pppoe() -> Answer:
-    """Add one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    form = PPPoEForm()
-    code = _save(form, held, None)
-    return redirect(url_for(".pppoe"), 303) if code is None else _list_page(held, code, form)
-
-
-@needs("administer")
-def edit_pppoe(name: str) -> Answer:
-    """Show one to be changed."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    row = edit.named(held["settings"], name)
-    return _edit_page(held, name, PPPoEForm(formdata=None, data={**row, "base_revision": str(held["revision"])}))
-
-
-@needs("administer")
-def change_pppoe(name: str) -> Answer:
-    """Change one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"))
-    edit.named(held["settings"], name)
-    form = PPPoEForm()
-    code = _save(form, held, name)
-    return redirect(url_for(".pppoe"), 303) if code is None else _edit_page(held, name, form, code)
-
-
-@needs("administer")
-def remove_pppoe(name: str) -> Answer:
-    """Remove one."""
-    held = call("settings")
-    if not held["formed"]:
-        return redirect(url_for(".index"), 303)
-    web_page.remove(held, lambda: edit.removed(held["settings"], name))
-    return redirect(url_for(".pppoe"), 303)
+    PPPoEPage.register(
+        blueprint, index=("/pppoe", "pppoe"), add=("/pppoe", "add_pppoe"), edit=("/pppoe/<name>", "edit_pppoe"),
+        change=("/pppoe/<name>", "change_pppoe"), remove=("/pppoe/<name>/remove", "remove_pppoe"),
+    )
+    blueprint.post("/pppoe/<name>/<any(connect, disconnect):wish>")(command_pppoe)
 
 
 @needs("administer")
 def command_pppoe(name: str, wish: str) -> Answer:
-    """Connect or disconnect one."""
+    """Connect or disconnect."""
     demand(RevisionForm())
     call("pppoe", name=name, connect=wish == "connect")
-    flash(wishes()[wish] % {"name": name}, FLASH)
-    return redirect(url_for(".pppoe"), 303)
+    flash(_("%(name)s is dialled now.", name=name) if wish == "connect"
+          else _("%(name)s is disconnected until the role moves.", name=name), FLASH)
+    return PPPoEPage.to_list()
 
 
-def _save(form: PPPoEForm, held: dict[str, Any], name: str | None) -> int | None:
-    def check(wanted: dict[str, Any]) -> list[Finding]:
-        mine = f"pppoe.{edit.position(wanted, form.row(name)['name'])}."
-        found = rules.check(settings.from_dict(wanted), {held["node_id"]: web_page.ports()})
-        return [one for one in found if one.blocking or one.field.startswith(mine)]
-
-    return web_page.save(
-        form, held, lambda: edit.saved(held["settings"], form.row(name), new=name is None), check)
+def unknown_state() -> str:
+    return _("is not known here yet")
 
 
-def _list_page(held: dict[str, Any], code: int = 200, form: PPPoEForm | None = None) -> tuple[str, int]:
-    revision, opened = {"base_revision": str(held["revision"])}, form is not None
-    form = form or PPPoEForm(formdata=None, data=revision)
-    form.offer(web_page.ports())
-    status = call("status")
-    page = web_page.page(
-        "pppoe", status=status, held=held, form=form, opened=opened, edits=edit,
-        connections=edit.connections(held["settings"]), standing=edit.standing(status),
-        action=RevisionForm(formdata=None, data=revision),
-    )
-    return page, code
-
-
-def _edit_page(held: dict[str, Any], name: str, form: PPPoEForm, code: int = 200) -> tuple[str, int]:
-    form.offer(web_page.ports())
-    revision = {"base_revision": str(held["revision"])}
-    page = web_page.page("pppoe_edit", held=held, form=form, name=name,
-                      action=RevisionForm(formdata=None, data=revision))
-    return page, code
+def _sign(state: str) -> tuple[str, str]:
+    """Return sign and kind (``ok``, ``warn``, ``bad`` or empty) of a connection's state."""
+    return {
+        "up": ("✓", "ok"), "dialling": ("…", "warn"), "waiting": ("…", "warn"), "ending": ("…", "warn"),
+        "error": ("✕", "bad"), "held": ("!", "warn"),
+    }.get(state, ("–", ""))  # fmt: skip

@@ -1,16 +1,45 @@
-"""``flask cluster settings``: show them, or change some by ``KEY=VALUE``."""
+"""``flask cluster settings``, and the helpers of the commands that list, add, change and remove entries."""
 
 from __future__ import annotations
 
 import copy
+from collections.abc import Callable
 
 import click
 
-from ..cli.base import Json, call, command, in_force, print_json, save, say
+from ..cli.base import Json, call, command, in_force, print_json, read_password, save, say
 from ..errors import ChecksFailed, Finding
 from ..text import status as words
 from ..translate import gettext as _
 from . import fields, parsing
+
+
+def save_change(change: Callable[[Json], Json], as_json: bool) -> None:
+    """Apply a change to the current settings, and save the result."""
+    held = in_force()
+    save(held, change(held["settings"]), as_json)
+
+
+def save_entry(entries: fields.NamedEntries, options: Json, defaults: Json | None = None) -> None:
+    """Save a command's options as a new entry with ``defaults``, or else into the existing entry."""
+    given = {key: value for key, value in options.items() if value is not None}
+    if given.pop("password_stdin"):  # first: the settings may change while this waits
+        given["password"] = read_password()
+    held, as_json = in_force(), given.pop("as_json")
+    row = defaults or entries.named(held["settings"], given["name"])
+    save(held, entries.saved(held["settings"], row | given, new=defaults is not None), as_json)
+
+
+def list_entries(
+    entries: fields.NamedEntries, json_key: str, line: Callable[[Json, Json | None], str], empty: str, as_json: bool
+) -> None:
+    """Print the entries. ``line`` formats an entry with its state on this gateway."""
+    rows, states = entries.rows(in_force()["settings"]), entries.by_name(call("status"))
+    if as_json:
+        print_json({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]})
+    else:
+        for text in [line(row, states.get(row["name"])) for row in rows] or [empty]:
+            say(text)
 
 
 @command

@@ -6,7 +6,7 @@ wrong.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -140,68 +140,54 @@ def _on(port: str, text: str) -> parsing.ParsedAddress:
     return written
 
 
-# A list of the settings whose entries have names of their own: add one, change one in its place, remove one.
-
-
 @dataclass(frozen=True)
-class NamedRows:
-    """Pure: settings in their dict form, without passwords, go in, changed ones come out.
+class NamedEntries:
+    """Edits a list of named entries in settings that are in dict form, without passwords. Arguments are not changed.
 
-    :param key: of the list in the settings.
-    :param most: entries that there can be.
-    :param missing: says that there is none of a name; ``taken``: that there is one already.
+    :param key: the list's key in the settings and in the status.
+    :param missing: returns the message for an unknown name; ``taken``: for a name in use.
     """
 
     key: str
-    most: int
+    limit: int
     missing: Callable[[str], str]
     taken: Callable[[str], str]
 
-    def rows(self, settings: Mapping[str, Any]) -> list[Json]:
-        """Return the entries of settings."""
-        found: list[Json] = settings.get(self.key, [])
-        return found
+    def rows(self, settings: Json) -> list[Json]:
+        return settings.get(self.key) or []
 
-    def named(self, settings: Mapping[str, Any], name: str) -> Json:
-        """Return an entry.
+    def by_name(self, source: Json) -> dict[str, Json]:
+        """Return the entries in the settings, or their states in the status."""
+        return {row["name"]: row for row in self.rows(source)}
 
-        :raises RequestRefused: there is none of that name.
-        """
-        for row in self.rows(settings):
-            if row["name"] == name:
-                return row
-        raise RequestRefused(self.missing(name[:40]), _("Look at the list again."))
+    def named(self, settings: Json, name: str) -> Json:
+        """Return an entry, or raise :class:`RequestRefused`."""
+        if (row := self.by_name(settings).get(name)) is None:
+            raise RequestRefused(self.missing(name[:40]), _("Look at the list again."))
+        return row
 
-    def position(self, settings: Mapping[str, Any], name: str) -> int:
-        """Return where an entry stands in the settings, or would if it were added."""
-        names = [row["name"] for row in self.rows(settings)]
-        return names.index(name) if name in names else len(names)
+    def path(self, settings: Json, name: str) -> str:
+        """Return the prefix of ``Finding.field`` for an entry."""
+        return f"{self.key}.{list(self.by_name(settings)).index(name)}."
 
     def saved(self, settings: Json, row: Json, *, new: bool) -> Json:
-        """Return settings with an entry added, or changed in its place.
+        """Return the settings with an entry added or replaced. An empty password keeps the stored one.
 
-        :param row: all of it; an empty password leaves the stored one.
-        :raises ChecksFailed: a new one has the name of another, or there would be too many.
-        :raises RequestRefused: the one to change is not there.
+        :raises ChecksFailed: a new entry's name is in use, or the list is full.
+        :raises RequestRefused: the entry to replace does not exist.
         """
-        rows = list(self.rows(settings))
+        rows, name = self.by_name(settings), row["name"]
         if not new:
-            self.named(settings, row["name"])
-            rows[self.position(settings, row["name"])] = row
-        elif any(one["name"] == row["name"] for one in rows):
+            self.named(settings, name)
+        elif name in rows:
             raise ChecksFailed([Finding(
-                "duplicate", self.taken(row["name"]), _("Choose another name."), f"{self.key}.{len(rows)}.name")])
-        elif len(rows) >= self.most:
+                "duplicate", self.taken(name), _("Choose another name."), f"{self.key}.{len(rows)}.name")])
+        elif len(rows) >= self.limit:
             raise ChecksFailed([Finding(
-                "count", _("There can be %(n)s at most.", n=self.most), _("Remove one first."))])
-        else:
-            rows.append(row)
-        return {**settings, self.key: rows}
+                "count", _("There can be %(n)s at most.", n=self.limit), _("Remove one first."))])
+        return {**settings, self.key: list({**rows, name: row}.values())}
 
     def removed(self, settings: Json, name: str) -> Json:
-        """Return settings without an entry.
-
-        :raises RequestRefused: there is none of that name.
-        """
+        """Return the settings without an entry, or raise :class:`RequestRefused`."""
         self.named(settings, name)
         return {**settings, self.key: [row for row in self.rows(settings) if row["name"] != name]}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from markupsafe import Markup
@@ -10,8 +10,8 @@ from wtforms import Field, Form, IntegerField, StringField
 from wtforms.validators import StopValidation, ValidationError
 from wtforms.widgets import TextInput, html_params
 
-from ..settings import fields, parsing
 from ..settings import model as settings
+from ..settings import parsing
 from ..translate import gettext as _
 
 #: Longest text that is shown again in a form, characters.
@@ -20,8 +20,12 @@ ECHO_MAX = 128
 Ports = Sequence[Mapping[str, Any]]
 
 
-def clean(text: str | None) -> str:
-    return (text or "").strip()[:ECHO_MAX]
+def trimmed(limit: int) -> Callable[[str | None], str]:
+    """Return a filter that strips a text and cuts it. Give more than the valid length, so that excess is refused."""
+    return lambda text: (text or "").strip()[:limit]
+
+
+clean = trimmed(ECHO_MAX)
 
 
 def port_label(port: Mapping[str, Any]) -> str:
@@ -30,47 +34,24 @@ def port_label(port: Mapping[str, Any]) -> str:
     return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no cable"))
 
 
-class AddressText:
-    """Checks one address with its prefix length, beside a port."""
+def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:
+    """Return a validator that shows a parser's :class:`ValueError`. ``others`` names more fields to pass to it."""
 
-    def __call__(self, form: Form, field: Field) -> None:
+    def validate(form: Form, field: Field) -> None:
         try:
-            fields.interface(field.data, form["port"].data)
+            parse(field.data or "", *(form[name].data for name in others))
         except ValueError as error:
             raise StopValidation(str(error)) from None
 
-
-class ReferenceList:
-    """Checks a few addresses without prefix length."""
-
-    def __call__(self, form: Form, field: Field) -> None:
-        try:
-            fields.references(field.data or "")
-        except ValueError as error:
-            raise StopValidation(str(error)) from None
+    return validate
 
 
-class PeerAddress:
-    """Checks the address of the other gateway."""
-
-    def __call__(self, form: Form, field: Field) -> None:
-        try:
-            fields.peer(field.data)
-        except ValueError as error:
-            raise StopValidation(str(error)) from None
-
-
-class StaleWait:
-    """Checks how long a gateway with older data waits; what the command line has set is offered, too."""
-
-    def __call__(self, form: Form, field: ChoiceField) -> None:
-        low, _default, high = settings.STALE_WAIT_S
-        try:
-            value = parsing.stale_wait(field.data or "")
-        except ValueError as error:
-            raise StopValidation(str(error)) from None
-        if value is not None and not low <= value <= high:
-            raise StopValidation(_("A whole number from %(low)s to %(high)s.", low=low, high=high))
+def check_stale_wait(text: str) -> None:
+    """Accept any time in range, not only the choices: the command line may have set another."""
+    low, _default, high = settings.STALE_WAIT_S
+    value = parsing.stale_wait(text)
+    if value is not None and not low <= value <= high:
+        raise ValueError(_("A whole number from %(low)s to %(high)s.", low=low, high=high))
 
 
 class Within:

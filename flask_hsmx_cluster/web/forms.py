@@ -5,49 +5,34 @@ A form keeps whatever was typed, however wrong: nothing is lost when it is shown
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from flask import abort, current_app, request
 from flask_wtf import FlaskForm
-from wtforms import (
-    BooleanField,
-    Field,
-    Form,
-    FormField,
-    HiddenField,
-    StringField,
-    TextAreaField,
-)
+from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
 from wtforms.validators import AnyOf, InputRequired, Length, Optional, StopValidation
 
 from ..errors import Finding
 from ..interfaces import config as interfaces_config
-from ..interfaces import forms as interfaces_forms
+from ..interfaces import edit as interfaces_edit
 from ..settings import fields, parsing
 from ..settings import model as settings
 from ..translate import gettext as _
-from .form_fields import (
-    AddressText,
-    ChoiceField,
-    PeerAddress,
-    PortField,
-    Ports,
-    ReferenceList,
-    StaleWait,
-    clean,
-    number,
-)
+from .form_fields import ChoiceField, PortField, Ports, check_stale_wait, clean, number, parsed_by, trimmed
 
 LINK_KINDS = ("sync", "backup", "service")
 NUMBERS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
+#: Characters of an address list that are shown again: enough for all addresses of a port.
+MAX_ADDRESSES_LENGTH = 1024
 
 
 class EndForm(Form):
     """A port and an address there: both or neither."""
 
     port = PortField()
-    address = StringField(filters=[clean], validators=[Optional(), AddressText()])
+    address = StringField(filters=[clean], validators=[Optional(), parsed_by(fields.interface, "port")])
 
     @property
     def typed(self) -> bool:
@@ -83,6 +68,30 @@ class LinkForm(Form):
 
     mine = FormField(EndForm)
     other = FormField(EndForm)
+
+
+class InterfaceForm(Form):
+    """The own addresses of both gateways on one port."""
+
+    port = HiddenField(filters=[clean])
+    mine = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
+    other = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
+    apart = BooleanField()
+
+    def row(self) -> interfaces_edit.Row:
+        """Return the input of a valid form."""
+        mine, other = (tuple(interfaces_edit.addresses(field.data)) for field in (self.mine, self.other))
+        return interfaces_edit.Row(self.port.data, mine, other, self.apart.data, False)
+
+
+class _Rows(FieldList):
+    """Rows of a form. Names of fields that no page of ours makes are passed over."""
+
+    def _extract_indices(self, prefix: str, formdata: Iterable[str]) -> Iterator[int]:
+        wanted = re.compile(re.escape(prefix) + r"-([0-9]{1,4})-")
+        for name in formdata:
+            if found := wanted.match(name):
+                yield int(found[1])
 
 
 class _Form(FlaskForm):
@@ -163,21 +172,19 @@ class SettingsForm(RevisionForm):
     sync = FormField(LinkForm)
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
-    interfaces = interfaces_forms.Rows(
-        FormField(interfaces_forms.InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES
-    )
+    interfaces = _Rows(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
     heartbeat_ms = number(settings.HEARTBEAT_MS, "ms")
     ping_pongs = number(settings.PING_PONGS)
     lease_s = number(settings.LEASE_S, "s")
     boot_hold_s = number(settings.BOOT_HOLD_S, "s")
     announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
-    stale_wait = ChoiceField(default=str(settings.STALE_WAIT_S[1]), validators=[StaleWait()], choices=[
+    stale_wait = ChoiceField(default=str(settings.STALE_WAIT_S[1]), validators=[parsed_by(check_stale_wait)], choices=[
         ("0", _("none: serve at once")), ("60", "1 min"), ("300", "5 min"), ("900", "15 min"), ("3600", "1 h"),
         ("never", _("for ever: until somebody says so")),
     ])
     preferred = ChoiceField(choices=[("", _("none"))])
     preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
-    references = TextAreaField(validators=[ReferenceList()])
+    references = TextAreaField(validators=[parsed_by(fields.references)])
 
     #: This gateway's node id, and the other one's; empty where there is none.
     own_id = ""
@@ -212,7 +219,8 @@ class SettingsForm(RevisionForm):
             mine, other = link.mine.form, link.other.form
             for name in ("port", "address"):
                 mine[name].data, other[name].data = other[name].data, mine[name].data
-        interfaces_forms.turn(self.interfaces)
+        for row in self.interfaces:
+            row.form.mine.data, row.form.other.data = row.form.other.data, row.form.mine.data
         return True
 
     def validate(self, extra_validators: Any = None) -> bool:
@@ -292,8 +300,10 @@ class SettingsForm(RevisionForm):
             case ["links", kind, *rest] if kind in LINK_KINDS:
                 column = "mine" if not rest or rest[0] in ("", "self", self.own_id) else "other"
                 return _part(self[kind][column].form, rest[1:])
-            case ["interfaces", _, *_rest]:
-                return interfaces_forms.field_of(self.interfaces, path[1:], self.own_id)
+            case ["interfaces", *port, node]:  # a port's name may contain dots
+                for row in self.interfaces:
+                    if row.form.port.data == ".".join(port):
+                        return row.form.mine if node in ("", self.own_id) else row.form.other
             case ["advanced", "stale_wait_s"]:
                 return self.stale_wait
             case ["advanced", name, *_rest] if name in (*NUMBERS, "references", "preferred", "preferred_delay_min"):
@@ -304,7 +314,7 @@ class SettingsForm(RevisionForm):
 class JoinForm(ClusterForm):
     """Join the cluster of another gateway."""
 
-    address = StringField(filters=[clean], validators=[InputRequired(), PeerAddress()])
+    address = StringField(filters=[clean], validators=[InputRequired(), parsed_by(fields.peer)])
     code = StringField(filters=[clean], validators=[InputRequired()])
     sync = FormField(EndForm)
     backup = FormField(EndForm)
