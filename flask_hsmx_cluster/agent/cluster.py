@@ -233,6 +233,12 @@ class Cluster:
                 raise
         self._place_anew(interfaces_config.stated(former.settings.interfaces, self.node_id) if former else {}, wanted)
 
+    def reapply(self) -> None:
+        """Apply the membership again, so that the decision core learns which workers take part in a takeover."""
+        with self.state_lock:
+            if (membership := self.membership()) is not None:
+                self.hot.apply(membership)
+
     def _place_anew(self, former: Addresses, present: Addresses) -> None:
         """A shared address is a single host's while an own one of its network is beside it: that one may have gone."""
         membership = self.membership()

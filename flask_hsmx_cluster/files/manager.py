@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import WorkerManager, problem_status
 from ..agent.scheduler import Periodic
 from ..agent.workers import FilesProcess
 from ..alarms import Alarm, AlarmRegistry
-from ..errors import ClusterError, PeerUnavailable, RequestRefused
+from ..errors import PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
@@ -47,18 +48,16 @@ WAIT_MOST_S = 20.0
 NEWS_MOST = 50
 
 
-class FilesManager:
+class FilesManager(WorkerManager[FilesProcess]):
     """Keeps the process of files set up, and lets a passive gateway pull.
 
-    :param link: the process.
     :param soon: has a job run now.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, link: FilesProcess, soon: Callable[[str], None]) -> None:
-        self._cluster, self._exchange, self._link, self._soon = cluster, exchange, link, soon
+    def __init__(self, cluster: Cluster, exchange: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
+        super().__init__(worker, self._listen)
+        self._cluster, self._exchange, self._soon = cluster, exchange, soon
         self._files = Files.from_json(cluster.config.files)
-        self._lock = threading.Lock()
-        self._in_force: dict[str, Any] | None = None
         self._told_at = self._facts_at = float("-inf")
         self._own: dict[str, str] = {}
         self._peer_facts: dict[str, str] | None = None
@@ -67,7 +66,6 @@ class FilesManager:
         self._passed = threading.Event()
         self._hearing: object = None
         self._seen = Seen()
-        self._problem: ClusterError | None = None
         self.registry = AlarmRegistry(cluster.store.record)
         self._recorded: dict[str, str] = {}
         exchange.handle("files_facts", self._on_facts)
@@ -75,7 +73,6 @@ class FilesManager:
         exchange.handle("files_changed", self._on_changed)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of each job, by name."""
         return {
             SET_UP: (SET_UP_EVERY_S, self.set_up),
             CHANGES: (IDLE_S, self.tell_changes),
@@ -88,42 +85,34 @@ class FilesManager:
     def set_up(self) -> str:
         """Let the process run and know the role, and exchange keys with the other gateway."""
         try:
-            with self._lock:
-                result = self._set_up()
-            self._problem = None
-            return result
-        except ClusterError as error:
-            self._problem = error
-            raise
+            with self._setting_up():
+                return self._set_up()
         finally:
-            self._update_alarms()
+            self.update_alarms()
 
     def _set_up(self) -> str:
         heads, state_dir = self._cluster.heads(), self._cluster.config.state_dir
         if heads is None or not self._cluster.has_peer(heads):
             if has_keys(state_dir):
-                self._start()
-                self._link.ask("forget", state_dir=state_dir)  # nobody may log in any more
-            if self._link.alive():
-                self._link.stop()
+                self._ensure_running()
+                self._worker.ask("forget", state_dir=state_dir)  # nobody may log in any more
+            if self._worker.alive():
+                self._worker.stop()
             self._in_force, self._peer_facts, self._mark, self._seen = None, None, None, Seen()
             return "there is no other gateway"
-        self._start()
+        self._ensure_running()
         routes, role = self._routes(), self._cluster.role()
-        if self._configure(role, [one.local for one in routes], [one.remote for one in routes]) and role == "passive":
+        if self._set_role(role, [one.local for one in routes], [one.remote for one in routes]) and role == "passive":
             self._soon(WHOLE)
         self._exchange_facts()
         return f"{role}, over {self._way()}"
 
-    def _start(self) -> None:
-        if self._link.alive():
-            return
-        self._link.start()
-        self._in_force, self._mark = None, None
+    def _listen(self) -> None:
+        self._mark = None
         self._hearing = hearing = object()
         threading.Thread(target=self._hear, args=(hearing,), name="files", daemon=True).start()
 
-    def _configure(self, role: str, own: list[str], remote: list[str]) -> bool:
+    def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
         """Tell the process what is to be, if that is another than it knows; return whether the role is another."""
         facts = self._peer_facts or {"key": "", "host_key": "", "secret": ""}
         wanted: dict[str, Any] = {
@@ -133,7 +122,7 @@ class FilesManager:
         former = self._in_force
         if wanted == former and boot_time_s() - self._told_at < TOLD_AGAIN_S:
             return False
-        self._own = {str(key): str(value) for key, value in self._link.ask("configure", **wanted).items()}
+        self._own = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
         self._in_force, self._told_at = wanted, boot_time_s()
         ready = bool(self._peer_facts)
         return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
@@ -180,14 +169,14 @@ class FilesManager:
 
     def _hear(self, hearing: object) -> None:
         """Take what the process says by itself, until it has gone or there is another one."""
-        while (descriptor := self._link.fileno()) is not None:
+        while (descriptor := self._worker.fileno()) is not None:
             try:
                 select.select([descriptor], [], [])
             except (OSError, ValueError):
                 return
             if self._hearing is not hearing:
                 return
-            for message in self._link.receive() or ():
+            for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
                     self._seen.changed(message["trees"])
                     self._news.append(message)
@@ -230,7 +219,7 @@ class FilesManager:
 
     def _pull(self, trees: status.Paths, repair: bool = False) -> None:
         routes = [[one.local, one.remote] for one in self._routes()]
-        self._link.ask("pull", routes=routes, trees=trees, repair=repair)
+        self._worker.ask("pull", routes=routes, trees=trees, repair=repair)
 
     def _names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
@@ -257,7 +246,7 @@ class FilesManager:
 
     def compare(self) -> str:
         """See whether both gateways have the same files; on the passive one, pull what differs."""
-        if not self._link.alive() or not self._in_force:
+        if not self._worker.alive() or not self._in_force:
             return "nothing to compare"
         found = self._look()
         if self._cluster.role() != "passive" or not self._peer_facts:
@@ -269,7 +258,7 @@ class FilesManager:
         here = {name: one["digest"] for name, one in found["trees"].items()}
         equal = {name: bool(digest) and here.get(name) == digest for name, digest in there.items()}
         self._seen.compared(equal, boot_time_s(), datetime.now(UTC).isoformat(timespec="seconds"))
-        self._update_alarms()
+        self.update_alarms()
         differing = [name for name, same in equal.items() if not same and there[name] and name in here]
         if found.get("busy") or not differing:
             return f"{sum(equal.values())} of {len(self._names())} alike"
@@ -308,7 +297,7 @@ class FilesManager:
         return {"role": self._cluster.role(), "trees": here}
 
     def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        found = self._link.ask("look", 5.0, there=there)
+        found = self._worker.ask("look", 5.0, there=there)
         self._seen.shown = found
         self._record(found)
         return found
@@ -333,7 +322,7 @@ class FilesManager:
         waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
             raise RequestRefused(f"No deletions wait in {tree!r:.40} on this gateway.", "See its passive gateway.")
-        self._link.ask("allow", tree=tree, deletions=waiting)
+        self._worker.ask("allow", tree=tree, deletions=waiting)
         text = f"{waiting:,} deletions in the files {tree} were allowed"
         self._cluster.store.record("files_allowed", "info", text)
         self._pull({tree: None})
@@ -348,8 +337,7 @@ class FilesManager:
         return {
             "role": role,
             "way": self._way(),
-            "problem": problem.message if problem else "",
-            "remedy": problem.remedy if problem else "",
+            **problem_status(problem),
             "progress": progress,
             "trees": [tree_state(tree.name, tree.path, role, self._seen, boot_time_s()) for tree in self._files.trees],
         }
@@ -358,20 +346,13 @@ class FilesManager:
         """Return the declared directories that exist, on whose disks this gateway depends."""
         return [tree.path for tree in self._files.trees if Path(tree.path).is_dir()]
 
-    def stop(self) -> None:
-        self._link.stop()
-
     # -- alarms and events ------------------------------------------------------------------------------------
 
-    def alarms(self) -> list[dict[str, Any]]:
-        """Return the alarms, as the verb ``status`` shows them."""
-        return self.registry.as_dicts(boot_time_s())
-
-    def _update_alarms(self) -> None:
+    def update_alarms(self) -> None:
         with self._seen.lock:
-            self.registry.update(self._present(), boot_time_s())
+            super().update_alarms()
 
-    def _present(self) -> Iterator[Alarm]:
+    def alarms(self) -> Iterator[Alarm]:
         problem, heads = self._problem, self._cluster.heads()
         if heads is None or not self._cluster.has_peer(heads):
             return
@@ -381,9 +362,9 @@ class FilesManager:
             yield Alarm("files_login", "warning", f"The other gateway cannot log in for its files: {wrong}",
                         "See docs/files.md.")  # fmt: skip
         for tree in self._files.trees:
-            yield from self._present_of(tree)
+            yield from self._tree_alarms(tree)
 
-    def _present_of(self, tree: Tree) -> Iterator[Alarm]:
+    def _tree_alarms(self, tree: Tree) -> Iterator[Alarm]:
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
         if state["state"] == "asks_there":
             yield Alarm(f"peer_files_asks_{tree.name}", "critical",
@@ -427,23 +408,3 @@ class FilesManager:
 def has_keys(state_dir: str) -> bool:
     """Return whether this gateway has keys for the copying of files, from a cluster that it is, or was, in."""
     return (Path(state_dir) / "files" / "key").exists()
-
-
-# The verbs about files that both gateways have.
-
-
-class FilesVerbs:
-    """Carried out where the firmware declares files."""
-
-    _files: FilesManager | None
-
-    def _declared_files(self) -> FilesManager:
-        if self._files is None:
-            raise RequestRefused("This gateway declares no files.", "Set HSMX_CLUSTER_FILES.")
-        return self._files
-
-    def files_sync(self) -> dict[str, Any]:
-        return self._declared_files().sync_now()
-
-    def files_allow(self, tree: str) -> dict[str, Any]:
-        return self._declared_files().allow(tree)

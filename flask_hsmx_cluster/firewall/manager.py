@@ -7,7 +7,9 @@ from ipaddress import ip_address
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
+from ..alarms import Alarm
 from ..errors import ClusterError, Finding, RequestRefused
 from ..linux import nftables
 from ..peer.rpc import PeerRPC
@@ -24,7 +26,7 @@ TABLE_EVERY_S, TABLE_OFF_EVERY_S = 5.0, 3600.0
 TRY_TIMEOUT_S = 6.0
 
 
-class FirewallManager:
+class FirewallManager(Manager):
     """Says what must be open, and tries it.
 
     :param shared: whether the database is shared, so that its port is used.
@@ -36,9 +38,11 @@ class FirewallManager:
         exchange.handle("try_ports", self._try_ports)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of the job that keeps our own table."""
         period_s = TABLE_EVERY_S if self._cluster.table.wanted else TABLE_OFF_EVERY_S
         return {"own packet rules": (period_s, self._cluster.keep_table)}
+
+    def alarms(self) -> list[Alarm]:
+        return self._cluster.table.alarms()
 
     # -- the verb ---------------------------------------------------------------------------------------------
 

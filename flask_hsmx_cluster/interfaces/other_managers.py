@@ -340,9 +340,6 @@ class ManagersWatch:
         self.registry.update((Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found), now)
         return "; ".join(_words(one) for one in managers) or "nothing else configures the network"
 
-    def alarms(self) -> list[Alarm]:
-        return self.registry.raised()
-
 
 def _words(one: OtherManager) -> str:
     if one.removes:

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..agent.workers import SenderProcess
 from ..alarms import Alarm, AlarmRegistry
@@ -118,7 +119,7 @@ def not_ready(status: Mapping[str, Any]) -> Alarm | None:
                  "Look at the page Network / Cluster settings.")  # fmt: skip
 
 
-class NotifyManager:
+class NotifyManager(Manager):
     """Collects, decides and sends. Its job never waits for a server.
 
     :param status: returns node, peer, readiness and alarms as the verb ``status`` has them.
@@ -145,7 +146,6 @@ class NotifyManager:
         exchange.handle("news", self._on_news)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of each job, by name."""
         return {"notifications": (lambda: LOOK_EVERY_S if self.targets() else IDLE_EVERY_S, self.look)}
 
     def targets(self) -> dict[str, Target]:

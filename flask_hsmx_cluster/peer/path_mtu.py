@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
@@ -153,7 +154,7 @@ class MtuReading(NamedTuple):
         return self.arrived < self.sent
 
 
-class PathMtu:
+class PathMtu(Manager):
     """Measures what each path carries, names black holes, and steers bulk traffic around them.
 
     A reading stands until the next one: a gateway that is away has mended no switch.
@@ -178,7 +179,6 @@ class PathMtu:
         return bool(self._inbound)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of the job that measures."""
         return {JOB: (EVERY_S, self.measure)}
 
     def alarms(self) -> list[Alarm]:

@@ -9,6 +9,7 @@ import re
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
@@ -23,7 +24,7 @@ _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _SESSION_KEYS = ("name", "session", "concentrator_mac", "mac")
 
 
-class PPPoEManager:
+class PPPoEManager(Manager):
     """Watches the connections, and carries out what an operator wants of one.
 
     :param services: knows the process that dials.
@@ -38,7 +39,6 @@ class PPPoEManager:
         exchange.handle("pppoe_sessions", lambda _sender, told: self._on_sessions(told.get("sessions")))
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of each job, by name."""
         return {"PPPoE: look": (lambda: self._services.every(LOOK_EVERY_S), self.look)}
 
     def status(self) -> list[dict[str, Any]]:

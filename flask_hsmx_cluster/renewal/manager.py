@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..agent.workers import look
 from ..alarms import Alarm
@@ -150,7 +151,7 @@ def _now(facts: GatewayFacts | None, since: float | None, now: float) -> Json:
     }  # fmt: skip
 
 
-class RenewalManager:
+class RenewalManager(Manager):
     """Looks, tells, remembers.
 
     :param data_alarms: the alarms of the shared database.
@@ -159,7 +160,7 @@ class RenewalManager:
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, data_alarms: Callable[[], list[Alarm]],
+        self, cluster: Cluster, exchange: PeerRPC, data_alarms: Callable[[], Iterable[Alarm]],
         soon: Callable[[str], None], see: Callable[[str], Certificate] = look,
     ) -> None:  # fmt: skip
         self._cluster, self._exchange, self._data_alarms, self._soon, self._see = (
@@ -174,7 +175,6 @@ class RenewalManager:
         exchange.handle("renewal", self._on_renewal)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of the job."""
         return {JOB: (self._period_s, self.run)}
 
     def _period_s(self) -> float:
@@ -406,24 +406,3 @@ class RenewalManager:
         since_s = boot_time_s() - self._unseen_since
         unseen = self._problem if self._problem and since_s >= UNSEEN_ALARM_S else ""
         return list(alarms(self.own(), self._told[0] if self._told else None, unseen, time.time()))
-
-
-# The verbs about certificates and upgrades.
-
-
-class RenewalVerbs:
-    """How both gateways are renewed, one after the other."""
-
-    _renewal: RenewalManager
-
-    def renewal(self) -> dict[str, Any]:
-        return self._renewal.status()
-
-    def renewal_look(self) -> dict[str, Any]:
-        return self._renewal.look_now()
-
-    def renewal_begin(self, kind: Kind) -> dict[str, Any]:
-        return self._renewal.begin(kind)
-
-    def renewal_end(self) -> dict[str, Any]:
-        return self._renewal.end()

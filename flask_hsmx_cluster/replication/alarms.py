@@ -176,10 +176,6 @@ class DataChecks:
         lasting = problem if now - since >= PROBLEM_ALARM_S else None
         self.registry.update(self._present(lasting), now)
 
-    def alarms(self) -> list[dict[str, Any]]:
-        """Return the alarms as the verb ``status`` shows them."""
-        return self.registry.as_dicts(boot_time_s())
-
     def own_alarms(self) -> list[dict[str, Any]]:
         """Return what the other gateway's page shows, too: what it does not know by itself."""
         return [alarm.as_dict() for alarm in self.registry.raised()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import logging
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import WorkerManager, problem_status
 from ..agent.scheduler import Periodic
 from ..agent.workers import ReplicatorProcess
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
@@ -108,30 +108,23 @@ def database_is_prepared(state_dir: str) -> bool:
     return (Path(state_dir) / CREDENTIALS).exists()
 
 
-class ReplicationManager:
+class ReplicationManager(WorkerManager[ReplicatorProcess]):
     """Keeps the replicator set up as the settings in force demand, and lets a passive gateway follow.
 
     A database that is prepared after the agent's start is noticed.
-
-    :param link: the replicator.
-    :param restarted: called after the replicator was started, to let the loop listen to it.
     """
 
+    NOT_READY = logging.WARNING, "The database is not ready yet"
+
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, link: ReplicatorProcess, restarted: Callable[[], None] = lambda: None
+        self, cluster: Cluster, exchange: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
     ) -> None:
-        self._cluster = cluster
-        self._exchange = exchange
-        self._link = link
-        self._restarted = restarted
-        self._lock = threading.Lock()
-        self._in_force: dict[str, Any] | None = None
+        super().__init__(worker, started)
+        self._cluster, self._exchange = cluster, exchange
         self._peer_facts: dict[str, Any] | None = None
-        self._shown: dict[str, Any] = {}
-        self._problem: ClusterError | None = None
         self._unseen: ClusterError | None = None
         self._scope = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
-        self._checks = DataChecks(cluster, link, lambda: self._scope)
+        self._checks = DataChecks(cluster, worker, lambda: self._scope)
         self.registry = self._checks.registry
         self._facts_at = float("-inf")
         self._when_shared: Callable[[], None] = lambda: None
@@ -148,8 +141,7 @@ class ReplicationManager:
 
     # -- jobs -------------------------------------------------------------------------------------------------
 
-    def first_job(self) -> Periodic:
-        """Return period (s) and work, by name, of the job that notices whether the database is shared."""
+    def periodic_jobs(self) -> Periodic:
         return {"replication: set-up": (lambda: SET_UP_EVERY_S if self.shared else NOTICE_EVERY_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
@@ -159,8 +151,8 @@ class ReplicationManager:
         else:
             self._when_shared = call
 
-    def periodic_jobs(self) -> Periodic:
-        """Return the same of the jobs that a shared database needs."""
+    def data_jobs(self) -> Periodic:
+        """Return the jobs that start once the database is shared."""
         return {
             "replication: positions": (TEND_EVERY_S, self.tend),
             "replication: follow": (FOLLOW_EVERY_S, self.follow),
@@ -172,49 +164,34 @@ class ReplicationManager:
     @property
     def shared(self) -> bool:
         """Whether the database is shared, as far as was noticed."""
-        return self._link.shared
+        return self._worker.shared
 
     def notice(self) -> bool:
         """Look whether the database has been prepared meanwhile, and return whether it is shared."""
-        if not self._link.shared and database_is_prepared(self._cluster.config.state_dir):
+        if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
             log.info("The database has been prepared: from now on it is shared")
-            self._link.shared = self._untold = True
+            self._worker.shared = self._untold = True
             self._when_shared()
-        return self._link.shared
+        return self._worker.shared
 
-    def begin(self) -> None:
-        """At the agent's start: be ready before the first claim, if the database is."""
-        if not self.shared:
-            return
-        try:
+    def _first_set_up(self) -> None:
+        if self.shared:
             self.set_up()
-        except (ClusterError, OSError) as error:
-            log.warning("The database is not ready yet: %s", error)
 
     def set_up(self) -> str:
         """Start the replicator if it does not run, and tell it what has changed."""
         if not self.notice():
             return "the database is not prepared, and so not shared"
-        with self._lock:
-            try:
-                result = self._set_up()
-            except ClusterError as error:
-                self._problem = error
-                raise
+        with self._setting_up():
+            result = self._set_up()
         if self._untold:
-            self._tell_loop()
-        return result
-
-    def _tell_loop(self) -> None:
-        """Let the heartbeat loop know that the database is shared: a reign grants the right to write from now on."""
-        with self._cluster.state_lock:
-            if (membership := self._cluster.membership()) is not None:
-                self._cluster.hot.apply(membership)
+            self._cluster.reapply()  # from now on a term grants the right to write
             self._untold = False
+        return result
 
     def _set_up(self) -> str:
         found = self._credentials()
-        self._run_replicator()
+        self._ensure_running()
         heads = self._cluster.heads()
         if heads is None:
             if self._creating:
@@ -222,7 +199,7 @@ class ReplicationManager:
             # Who stays out, perhaps only until his network cards are there, has not left: all of it is needed again.
             verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
             if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
-                self._link.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
+                self._worker.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
                 self._in_force = self._peer_facts = None
                 self._parted = verb
             self._checks.forget()
@@ -231,24 +208,16 @@ class ReplicationManager:
         if wanted != self._in_force:
             keep = self._cluster.role() == "active" or self._in_force is None
             self._parted = ""
-            self._link.ask("configure", 60.0, setup=wanted, keep_lease=keep)
-            self._in_force = wanted
-            self._link.ask("check", passive=self._cluster.role() == "passive")
+            self._configure(wanted, 60.0, keep_lease=keep)
+            self._worker.ask("check", passive=self._cluster.role() == "passive")
         self._renew(self._shown.get("checks", {}))  # a worker that stands does not wait for the next minute
-        self._problem = None
         return "in force"
 
     def _renew(self, checked: Mapping[str, Any]) -> None:
         """Make publications and guards anew, once, if a check has found that a migration needs it."""
         if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
             self._renewed = checked["number"]
-            self._link.ask("configure", 60.0, setup=self._in_force, keep_lease=True)
-
-    def _run_replicator(self) -> None:
-        if not self._link.alive():
-            self._in_force = None
-            self._link.start()
-            self._restarted()
+            self._configure(self._in_force, 60.0, keep_lease=True)
 
     @contextmanager
     def ready_alone(self) -> Iterator[None]:
@@ -263,8 +232,7 @@ class ReplicationManager:
             self._renew_secrets()
             wanted = self._wanted(self._credentials().dsn, None, [])
             self._parted = ""
-            self._link.ask("configure", 60.0, setup=wanted, keep_lease=False)
-            self._in_force = wanted
+            self._configure(wanted, 60.0, keep_lease=False)
             self._creating = True  # the job that looks meanwhile finds no cluster yet
         try:
             yield
@@ -329,23 +297,23 @@ class ReplicationManager:
     def tend(self) -> str:
         """Do what the role demands every second, and look."""
         if self._in_force is None:
-            self._update_alarms()
+            self.update_alarms()
             return self._problem.message if self._problem else "not set up yet"
         peer = self._cluster.hot.snapshot()["peer"]
         role = self._cluster.role()
         try:
             if role == "active":
-                self._link.ask("tend_active")
+                self._worker.ask("tend_active")
             elif role == "passive":
-                self._link.ask("tend_passive")
-            self._shown = self._link.ask("look")
+                self._worker.ask("tend_passive")
+            self._shown = self._worker.ask("look")
             self._checks.seen(self._shown, role, peer is not None and peer["role"] == "active")
             self._unseen = None
         except ClusterError as error:  # what was seen last is no longer true
             self._unseen = error
             raise
         finally:
-            self._update_alarms()
+            self.update_alarms()
         return "synchronous" if self._shown["synchronous_standby"] else "in order"
 
     def follow(self) -> str:
@@ -362,8 +330,8 @@ class ReplicationManager:
         fork = peer_replies.fork(self._exchange.ask("data_fork", 5.0))
         if fork["role"] != "active":
             return "the other gateway is not active"
-        self._link.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
-        self._shown = self._link.ask("look")
+        self._worker.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
+        self._shown = self._worker.ask("look")
         return "begins to follow"
 
     def first_steps(self) -> list[Finding]:
@@ -407,7 +375,7 @@ class ReplicationManager:
         addresses = sorted(peer["addresses"], key=lambda one: one in avoided)
         order = self._links.order(addresses, {one: states.get(one, "") for one in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
-            self._link.ask("reach", addresses=order)
+            self._worker.ask("reach", addresses=order)
         return f"by {order[0]}"
 
     def compare(self) -> str:
@@ -432,7 +400,7 @@ class ReplicationManager:
                 self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
         return "compared"
 
-    def _update_alarms(self) -> None:
+    def update_alarms(self) -> None:
         problem = self._problem or self._unseen
         formed = self._cluster.heads() is not None
         self._checks.update((problem.message, problem.remedy) if problem and formed else None)
@@ -478,15 +446,15 @@ class ReplicationManager:
                 self._renew_secrets()
 
     def _renew_secrets(self) -> None:
-        self._run_replicator()
+        self._ensure_running()
         path = Path(self._cluster.config.state_dir) / CREDENTIALS
-        self._link.ask("renew_secrets", dsn=self._credentials().dsn, path=str(path))
+        self._worker.ask("renew_secrets", dsn=self._credentials().dsn, path=str(path))
 
     def _ask_unformed(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Ask what needs no set-up."""
         with self._lock:
-            self._run_replicator()
-            return self._link.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
+            self._ensure_running()
+            return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
 
     # -- before a hand-over ---------------------------------------------------------------------------------
 
@@ -502,7 +470,7 @@ class ReplicationManager:
         deadline = time.monotonic() + REHEARSE_MOST_S
         while True:
             try:
-                answer = self._link.ask("confirm", REHEARSE_MOST_S, patience_s=REHEARSAL_MOST_S)
+                answer = self._worker.ask("confirm", REHEARSE_MOST_S, patience_s=REHEARSAL_MOST_S)
             except ClusterError as error:
                 log.warning("The hand-over is not rehearsed: %s", error.message)
                 return
@@ -527,17 +495,7 @@ class ReplicationManager:
 
     def status(self) -> dict[str, Any]:
         """Return what the verb ``status`` shows of the data."""
-        problem = self._problem or self._unseen
-        return {
-            **self._shown,
-            "set_up": self._in_force is not None,
-            "problem": problem.message if problem else "",
-            "remedy": problem.remedy if problem else "",
-        }
-
-    def alarms(self) -> list[dict[str, Any]]:
-        """Return the alarms of the data, as the verb ``status`` shows them."""
-        return self._checks.alarms()
+        return {**self._shown, "set_up": self._in_force is not None, **problem_status(self._problem or self._unseen)}
 
     def directory(self) -> str:
         """Return the directory of the database's files, as it was told last; "" if it never was."""
@@ -557,7 +515,7 @@ class ReplicationManager:
 
     def _facts(self) -> dict[str, Any]:
         found = self._credentials()
-        answer = self._link.ask("facts", dsn=found.dsn, certificate=found.certificate)
+        answer = self._worker.ask("facts", dsn=found.dsn, certificate=found.certificate)
         return {**answer, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
 
     def _credentials(self) -> Credentials:
@@ -580,4 +538,4 @@ class ReplicationManager:
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
-        return {**self._link.ask("fork"), "role": role}
+        return {**self._worker.ask("fork"), "role": role}

@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused
@@ -71,7 +72,7 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
     return None
 
 
-class ConntrackMonitor:
+class ConntrackMonitor(Manager):
     """Raises the same alarm on both gateways, whichever of them misses the messages.
 
     :param shown: returns what a participant showed last.
@@ -86,7 +87,6 @@ class ConntrackMonitor:
         exchange.handle("conntrack_report", self._on_report)
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of each job, by name."""
         return {"services: conntrackd": (LOOK_EVERY_S, self.look)} if self._cluster.config.conntrack else {}
 
     def look(self) -> str:
@@ -96,10 +96,6 @@ class ConntrackMonitor:
         lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
         self.registry.update(lasting, now)
         return found.text if found else "nothing is missed"
-
-    def alarms(self) -> list[dict[str, Any]]:
-        """Return the alarms, as the verb ``status`` shows them."""
-        return self.registry.as_dicts(boot_time_s())
 
     def _fault(self) -> Alarm | None:
         here = self._report()

@@ -100,6 +100,7 @@ class FuzzPair:
             side = FilesManager(service._cluster, service._exchange, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
             side._own = {"key": KEY, "secret": "5" * 64}
             service._files = side
+            service._managers.append(side)
             shown: Any = SimpleNamespace(shown=lambda key: {}, command=lambda *one, **wish: None)
             ConntrackMonitor(service._cluster, service._exchange, shown.shown)
             PPPoEManager(service._cluster, service._exchange, shown)

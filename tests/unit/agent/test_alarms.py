@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.agent import api
+from flask_hsmx_cluster.agent import status as agent_status
 from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
@@ -33,7 +33,7 @@ def test_a_gateway_that_is_replaced_after_a_day_is_out_since_then(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = world.b.service._started_at + 86400
-    monkeypatch.setattr(api, "boot_time_s", lambda: now)
+    monkeypatch.setattr(agent_status, "boot_time_s", lambda: now)
     world.b.service.step_aside()
     world.b.service.status()
     now += 7

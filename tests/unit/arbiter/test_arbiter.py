@@ -422,7 +422,7 @@ def hand(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, Arbi
     server = serve(model)
     hand = ArbiterClient(ArbiterProcess(), required=True)
     side = ArbiterManager(stated(authority, server.port, required=True), hand)
-    side.keep(20)
+    side.set_up(20)
     yield hand, side, model, server
     side.stop()
 
@@ -460,7 +460,7 @@ def test_it_is_seen_whether_it_answers(hand: Any) -> None:
     arbiter, side, _model, server = hand
     assert within(20, lambda: arbiter.receive() == [] and arbiter.answers)
     assert side.status(None) == {**side.status(None), "required": True, "answers": True, "text": "", "word": None}
-    assert list(side.preflight()) == list(side.alarms()) == []
+    assert list(side.preflight()) == list(side.alarm_status()) == []
     server.answer = answers(ok([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = hear(arbiter)
@@ -469,10 +469,10 @@ def test_it_is_seen_whether_it_answers(hand: Any) -> None:
     assert "something else" in side.status("silent")["text"]
     (finding,) = side.preflight()
     assert not finding.blocking
-    assert list(side.alarms()) == []  # not at once
+    assert list(side.alarm_status()) == []  # not at once
     arbiter.since -= AWAY_ALARM_S
-    (alarm,) = side.alarms()
-    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
+    (alarm,) = side.alarm_status()
+    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical") and alarm["since_s"] >= AWAY_ALARM_S
 
 
 def test_to_leave_says_nothing_of_whether_it_answers(authority: Authority) -> None:
@@ -492,7 +492,7 @@ def test_a_process_that_has_ended_is_started_again(hand: Any) -> None:
     assert within(20, lambda: arbiter.receive() is None)
     assert arbiter.answers is None
     assert not arbiter.ask(1, "c1", "a", Timing())
-    side.keep(20)
+    side.set_up(20)
     assert arbiter.ask(2, "c1", "a", Timing())
     (answer,) = hear(arbiter)
     assert answer.word is ArbiterReply.GRANTED
@@ -503,7 +503,7 @@ def test_certificates_of_no_use_are_told_at_once(authority: Authority, tmp_path:
     side = ArbiterManager(stated(authority, 1, ca=tmp_path / "missing.pem"), hand)
     try:
         with pytest.raises(ClusterError, match="certificates for the arbiter"):
-            side.keep(20)
+            side.set_up(20)
         (finding,) = side.preflight()
         assert "HSMX_CLUSTER_ARBITER_CA" in finding.remedy
     finally:

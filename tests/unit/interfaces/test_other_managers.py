@@ -195,7 +195,7 @@ def test_the_watch_tells_since_when_and_forgets_what_was_mended(monkeypatch: pyt
     watch.look(wanted)
     assert watch.registry.as_dicts(1e9) == before and before[0]["key"] == "port_managed"
     there.clear()
-    assert watch.look(wanted) == "nothing else configures the network" and watch.alarms() == []
+    assert watch.look(wanted) == "nothing else configures the network" and watch.registry.raised() == []
     assert watch.look(None) == "not in a cluster"
 
 

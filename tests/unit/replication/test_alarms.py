@@ -157,7 +157,7 @@ class Gateway:
             self.side.tend()
 
     def alarms(self) -> dict[str, dict[str, Any]]:
-        return {alarm["key"]: alarm for alarm in self.side.alarms()}
+        return {alarm["key"]: alarm for alarm in self.side.alarm_status()}
 
 
 @pytest.fixture

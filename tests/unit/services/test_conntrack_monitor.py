@@ -45,7 +45,7 @@ class Pair:
             self.now += 5
             for side in self.sides.values():
                 side.look()
-        return [one["text"] for side in self.sides.values() for one in side.alarms()]
+        return [one["text"] for side in self.sides.values() for one in side.alarm_status()]
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def test_both_name_the_direction_once(pair: Pair, fault: dict[str, Any], words: 
     assert not pair.after(15)
     here, there = pair.after(600)
     assert here == there and words in here and len(pair.events) == 2
-    ((row, remedy),) = traffic({"conntrack": pair.shown["a"]}, pair.sides["a"].alarms())
+    ((row, remedy),) = traffic({"conntrack": pair.shown["a"]}, pair.sides["a"].alarm_status())
     assert (row.kind, row.text) == ("warn", here) and "3780/udp" in remedy
     pair.shown["b"] |= {"hears": True, "silent": []}
     assert not pair.after(5)

@@ -42,7 +42,8 @@ class Link:
 def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
     cluster, link = world.a.service._cluster, Link()
     cluster.config = replace(cluster.config, **config)
-    return ServicesManager(cluster, link, ServicesClient(None, lambda *_: None)), link  # type: ignore[arg-type]
+    client = ServicesClient(None, lambda *_: None)
+    return ServicesManager(cluster, world.a.service._exchange, link, client), link  # type: ignore[arg-type]
 
 
 def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -> None:
@@ -50,7 +51,7 @@ def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -
     side.set_up(tell_loop=False)
     side.look()
     status = side.status()
-    assert status is not None and status["conntrack"] == {"state": "absent"} and not side.alarms()
+    assert status is not None and status["conntrack"] == {"state": "absent"} and not side.alarm_status()
     assert not link.runs and link.asked == []
 
 
@@ -59,7 +60,7 @@ def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
     Path(side._cluster.config.state_dir, "conntrackd").mkdir()  # it has run here
     side.set_up(tell_loop=False)
     side.look()
-    (alarm,) = side.alarms()
+    (alarm,) = side.alarm_status()
     assert alarm["key"] == "conntrack" and "apt-get install conntrackd" in alarm["remedy"]
 
 

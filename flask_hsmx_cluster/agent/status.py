@@ -1,0 +1,161 @@
+"""Assembles the status from the heartbeat's snapshot, the membership and the managers."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+from typing import Any
+
+from ..alarms import Alarm
+from ..errors import ClusterError, Replaced
+from ..linux.clock import boot_time_s
+from ..settings.revisions import Heads
+from ..version import PROTOCOL, __version__
+from .wiring import Agent
+
+
+class AgentStatus(Agent):
+    """The verb ``status``, and the part of it that notifications and the log need."""
+
+    def status(self) -> dict[str, Any]:
+        snapshot = copy.deepcopy(self._hot.snapshot())
+        heads = self._cluster.heads()
+        snapshot["node"] = {
+            "id": self._cluster.node_id,
+            "name": self._config.node_name,
+            "firmware": self._config.firmware_version,
+            "version": __version__,
+            "protocol": PROTOCOL,
+            "agent_up_s": round(boot_time_s() - self._started_at, 1),
+            **snapshot["node"],
+        }
+        if snapshot["peer"] is not None:
+            facts = self._store.peer()
+            snapshot["peer"]["firmware"] = facts.firmware if facts else ""
+            snapshot["peer"]["version"] = facts.version if facts else ""
+        not_in_force = self._not_in_force(snapshot, heads)
+        if not_in_force is not None:
+            self._say_not_in_force(snapshot, not_in_force)
+        self._say_unfit(snapshot)
+        if self._services:
+            snapshot["node"]["health"] += self._services.health()
+        counters = snapshot["counters"]
+        for refusal, count in self._exchange.refused.items():
+            counters[f"peer_refused_{refusal.value}"] = count
+        return {
+            **snapshot,
+            "cluster": None if heads is None else self._cluster_status(heads),
+            "alarms": self._alarms(snapshot, heads, not_in_force),
+            "data": self._data_status(snapshot["data"]) if self._data and self._data.shared else None,
+            "services": self._services.status() if self._services else None,
+            "files": self._files.status() if self._files else None,
+            "pppoe": self._pppoe.status() if self._pppoe else [],
+            "notify": self._notifier.status(),
+            "renewal": self._renewal.status(),
+            "arbiter": self._arbiter.status(snapshot["arbiter"]) if self._arbiter else None,
+            "jobs": self._job_report(),
+            "pairing": self._creator.status(),
+        }
+
+    def situation(self) -> dict[str, Any]:
+        """Return of a status what notifications go by, every few seconds: node, peer, readiness and alarms.
+
+        It asks no database and copies little.
+        """
+        seen, heads = self._hot.snapshot(), self._cluster.heads()
+        found = {key: seen[key] for key in ("node", "peer", "readiness")}
+        not_in_force = self._not_in_force(seen, heads)
+        if not_in_force is not None:
+            found["node"] = {**seen["node"]}
+            self._say_not_in_force(found, not_in_force)
+        self._say_unfit(found)
+        return {**found, "alarms": self._alarms(seen, heads, not_in_force)}
+
+    def _data_status(self, fast: dict[str, Any]) -> dict[str, Any]:
+        slow = self._data.status() if self._data else {}
+        return {**slow, **fast, "quarantine": self._desk.quarantine_status() if self._desk else []}
+
+    def _cluster_status(self, heads: Heads) -> dict[str, Any]:
+        return {
+            "id": heads.applied.settings.cluster_id,
+            "revision": heads.applied.number,
+            "pending": self._revisions.pending(heads),
+            "conflict": heads.conflict is not None,
+        }
+
+    def _not_in_force(self, snapshot: dict[str, Any], heads: Heads | None) -> ClusterError | None:
+        """Return why this gateway takes no part in the cluster that it is in; None if it does, or is in none."""
+        if heads is None or snapshot["node"]["role"] != "standalone":
+            return None
+        return Replaced() if self._cluster.replaced else self._out_of_force
+
+    def _say_not_in_force(self, snapshot: dict[str, Any], why: ClusterError) -> None:
+        """Say of the hot side, which knows of no cluster, what is behind that. Its role stays what it is."""
+        now = boot_time_s()  # a gateway is replaced at any time; other causes are there from the agent's start
+        since_s = self._registry.age_s("replaced", now) if isinstance(why, Replaced) else now - self._started_at
+        snapshot["node"] |= {
+            "since_s": round(since_s, 1),
+            "why": f"its cluster settings are not in force: {why.message}",
+            "phase": "out_of_force",
+            "phase_text": "is in a cluster, but neither serves nor stands by",
+        }
+        snapshot["readiness"] = {"ready": False, "reasons": ["The cluster settings are not in force on this gateway."]}
+
+    def _say_unfit(self, snapshot: dict[str, Any]) -> None:
+        """Say of the hot side, which knows its own settings only, that the other gateway would serve by former ones."""
+        if self._revisions.unfit or self._revisions.undelivered:
+            reasons = [*snapshot["readiness"]["reasons"], "The two gateways have different settings."]
+            snapshot["readiness"] = {"ready": False, "reasons": reasons}
+
+    def _alarms(
+        self, snapshot: dict[str, Any], heads: Heads | None, not_in_force: ClusterError | None
+    ) -> list[dict[str, Any]]:
+        now, quarantine = boot_time_s(), self._desk.alarms() if self._desk else ()
+        self._registry.update((*self._membership_alarms(heads, not_in_force), *quarantine), now)
+        found = [*snapshot["alarms"], *self._registry.as_dicts(now), *self._other_managers.registry.as_dicts(now)]
+        for manager in self._managers:
+            if heads is not None or manager is not self._arbiter:  # a standalone gateway needs no arbiter
+                found += manager.alarm_status()
+        return found
+
+    def _membership_alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> Iterator[Alarm]:
+        unfit, undelivered, foreign = self._revisions.unfit, self._revisions.undelivered, self._cluster.foreign
+        if isinstance(not_in_force, Replaced):
+            yield Alarm("replaced", "critical", not_in_force.message, not_in_force.remedy)
+        elif not_in_force is not None:
+            yield Alarm(
+                "settings_not_in_force", "critical",
+                f"The cluster settings are not in force on this gateway: {not_in_force.message}",
+                f"{not_in_force.remedy} It is tried again every few seconds by itself.".strip(),
+            )  # fmt: skip
+        if unfit is not None:
+            yield Alarm(
+                "settings_unfit", "critical",
+                f"The two gateways have different settings, since the latest do not fit one of them. {unfit.message}",
+                f"{unfit.remedy} Or change the settings. It is tried again every few seconds by itself.".strip(),
+            )  # fmt: skip
+        if foreign:
+            yield Alarm(
+                "foreign_machine", "critical",
+                "The node store was written on another machine: this gateway stays out of the cluster.",
+                "A copied disk? Join the cluster anew on the copy; the original is not concerned. If only this "
+                "machine's network cards are late, it takes its place as soon as one is there.",
+            )  # fmt: skip
+        if heads is not None and heads.conflict is not None:
+            yield Alarm(
+                "settings_conflict", "warning",
+                "Both gateways were edited while they could not reach each other.",
+                "Choose one of the two settings on the settings page, or see `flask cluster settings`.",
+            )  # fmt: skip
+        if heads is None and not foreign and self._store.joining() is not None:
+            yield Alarm(
+                "joining", "warning",
+                "The other gateway's last answer is missing: it is not sure whether this one has joined.",
+                "It is asked again by itself; see whether it can be reached. If it is gone for good, give up: `flask "
+                "cluster leave --force`, or on the settings page.",
+            )  # fmt: skip
+        if undelivered is not None:
+            yield Alarm(
+                "settings_undelivered", "critical", undelivered.message,
+                f"{undelivered.remedy} It is tried again every few seconds by itself.".strip(),
+            )  # fmt: skip

@@ -1,0 +1,262 @@
+"""Builds the agent's managers, starts them, and collects their periodic jobs."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any
+
+from ..alarms import AlarmRegistry
+from ..arbiter.manager import ArbiterManager
+from ..control import MAX_MAINTENANCE_S
+from ..errors import ClusterError
+from ..files.manager import FilesManager
+from ..firewall.manager import FirewallManager
+from ..heartbeat.interface import HeartbeatService
+from ..heartbeat.topology import Membership
+from ..heartbeat.worker_clients import ServicesClient, ServicesProcess
+from ..interfaces.manager import AddressSetter
+from ..interfaces.other_managers import WATCH_EVERY_S, ManagersWatch
+from ..linux.clock import boot_time_s
+from ..notify.manager import NotifyManager
+from ..peer import http_client
+from ..peer.invitation import Creator
+from ..peer.join import Joining
+from ..peer.leave import Leaving
+from ..peer.path_mtu import PathMtu
+from ..peer.rpc import PeerRPC
+from ..pppoe.manager import PPPoEManager
+from ..preflight.runner import LocalPreflight
+from ..renewal.manager import RenewalManager
+from ..replication.manager import ReplicationManager
+from ..replication.quarantine.admin import DataAdmin
+from ..services.conntrack_monitor import ConntrackMonitor
+from ..services.manager import ServicesManager
+from ..settings.sync import SettingsSync
+from .cluster import Cluster
+from .config import AgentConfig
+from .event_log import AlarmLog
+from .manager import Manager
+from .scheduler import Periodic
+from .store.store import NodeStore
+from .workers import FilesProcess, ReplicatorProcess
+
+#: Periods of the jobs, s.
+DELIVER_EVERY_S = 5.0
+FINISH_EVERY_S = 10.0
+IN_FORCE_EVERY_S = 5.0
+OWN_ADDRESSES_EVERY_S = 5.0
+PREFERRED_EVERY_S = 5.0
+HOUSEKEEPING_EVERY_S = 60.0
+ALARMS_EVERY_S = 5.0
+
+
+class Agent(ABC):
+    """Everything in the agent but the heartbeat loop. :mod:`.status` and :mod:`.api` add the verbs.
+
+    :param job_report: returns the agent's periodic jobs as the verb ``status`` shows them.
+    :param post: sends bytes to the other gateway; replaced in tests.
+    :param link: the replicator, which also knows whether the database is shared; None: it never is.
+    :param services: the process of services and hooks and the loop's hand on it; None: nothing follows the role.
+    :param files: the process of files; None: none are kept as one.
+    :param soon: has one of the jobs run now.
+    :param hand: sets own addresses; replaced in tests.
+    :param arbiter: a third party that is asked in doubt; None: there is none.
+    :param leave: ends this process, and nothing else.
+    """
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        store: NodeStore,
+        hot: HeartbeatService,
+        job_report: Callable[[], list[dict[str, Any]]] = list,
+        post: http_client.Post = http_client.post,
+        link: ReplicatorProcess | None = None,
+        services: tuple[ServicesProcess, ServicesClient] | None = None,
+        hand: AddressSetter | None = None,
+        files: FilesProcess | None = None,
+        soon: Callable[[str], None] = lambda _name: None,
+        arbiter: ArbiterManager | None = None,
+        leave: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._hot = hot
+        self._leave = leave
+        self._job_report = job_report
+        self._arbiter = arbiter
+        self._cluster = Cluster(config, store, hot, hand)
+        self._exchange = PeerRPC(self._cluster, post)
+        self._path_mtu = PathMtu(self._cluster, self._exchange, soon)
+        self._data = ReplicationManager(self._cluster, self._exchange, link, hot.listen_to_children) if link else None
+        check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
+        self._revisions = SettingsSync(self._cluster, self._exchange, check_data)
+        self._desk = DataAdmin(self._cluster, self._exchange, link, self._data.seen) if link and self._data else None
+        self._services = (
+            ServicesManager(self._cluster, self._exchange, *services, hot.listen_to_children) if services else None
+        )
+        self._pppoe = PPPoEManager(self._cluster, self._exchange, self._services) if self._services else None
+        self._conntrack = (
+            ConntrackMonitor(self._cluster, self._exchange, self._services.shown) if self._services else None
+        )
+        self._notifier = NotifyManager(self._cluster, self._exchange, self.situation)
+        self._firewall = FirewallManager(self._cluster, self._exchange, lambda: bool(self._data and self._data.shared))
+        self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
+        self._files = FilesManager(self._cluster, self._exchange, files, soon) if files and config.files else None
+        data_alarms = self._data.alarms if self._data else list
+        self._renewal = RenewalManager(self._cluster, self._exchange, data_alarms, soon)
+        self._creator = Creator(self._cluster, self._exchange, self._data)
+        self._joining = Joining(self._cluster, self._exchange, post, self._data)
+        self._leaving = Leaving(self._cluster, self._exchange, self._creator, self._hand_over)
+        self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
+        self._other_managers = ManagersWatch()
+        managers = (self._path_mtu, self._firewall, self._notifier, self._renewal, self._data, self._services,
+                    self._pppoe, self._conntrack, self._files, arbiter)  # fmt: skip
+        self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
+        self._alarm_log = AlarmLog()
+        self._registry = AlarmRegistry()  # for alarms that belong to no manager
+        self._started_at = boot_time_s()
+        self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
+        self._exchange.handle("hello", lambda _sender, _arguments: {})
+        self._exchange.handle("failover", lambda _sender, _arguments: self._hand_over())
+
+    @abstractmethod
+    def situation(self) -> dict[str, Any]: ...
+
+    @abstractmethod
+    def _hand_over(self) -> dict[str, Any]: ...
+
+    # -- start and jobs ---------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Come up as what this gateway was: find out who it is, go on with its maintenance and its membership."""
+        self._cluster.identify()
+        self._get_ready()
+        membership = self.membership()
+        if membership is None:
+            return
+        try:
+            self._hot.apply(membership)
+        except ClusterError as error:
+            self._out_of_force = error
+            self._store.store_event(  # the alarm tells the log
+                "apply_failed", "critical", "The cluster settings cannot be put in force.", [error.message]
+            )
+
+    def _get_ready(self) -> None:
+        """Do what comes before a membership is put in force."""
+        self._cluster.resume()
+        self._cluster.restore_own_addresses()  # before what binds to them
+        self._restore_maintenance()
+        for manager in (self._arbiter, self._data, self._services):
+            if manager:
+                manager.begin()
+
+    def _come_into_force(self) -> str:
+        """Try again what was impossible at the start: network cards and ports may come up later than the agent."""
+        cluster = self._cluster
+        if cluster.replaced:
+            return "stays out: this gateway was replaced"
+        if not cluster.foreign and not self._out_of_force:
+            return "in force"
+        with cluster.change():  # nobody gives this machine another identity meanwhile
+            foreign = cluster.foreign
+            cluster.identify()
+            if cluster.foreign:
+                return "stays out: this is not the machine that the node store knows, or its network cards are late"
+            if foreign:
+                self._get_ready()
+        with cluster.state_lock:
+            if (membership := self.membership()) is not None:
+                try:
+                    self._hot.apply(membership)
+                except ClusterError as error:
+                    self._out_of_force = error
+                    return f"waits: {error.message}"
+                self._store.record("applied", "info", "The cluster settings are in force now.", [])
+            self._out_of_force = None
+        return "in force"
+
+    def step_aside(self) -> None:
+        """The other gateways' heartbeats say that this one was replaced: release everything, and stay out."""
+        self._cluster.step_aside()
+
+    def stop(self) -> None:
+        """End what this service has started."""
+        self._notifier.stop()
+
+    def directories(self) -> list[str]:
+        """Return the directories on whose disks this gateway depends."""
+        data = filter(None, [self._data.directory() if self._data else ""])
+        return [self._config.state_dir, *data, *(self._files.directories() if self._files else ())]
+
+    def membership(self) -> Membership | None:
+        """Return this gateway's place in its cluster, None outside of one."""
+        return self._cluster.membership()
+
+    def on_peer_revision(self, revision: int, digest: str = "") -> None:
+        """Take note of the settings revision that the other gateway's heartbeats name."""
+        self._revisions.on_peer_revision(revision, digest)
+
+    def periodic_jobs(self) -> Periodic:
+        """Return period (s) and work of each periodic job, by name; the work returns its result in words."""
+        return {
+            "deliver settings": (DELIVER_EVERY_S, self._revisions.deliver),
+            "finish joining": (FINISH_EVERY_S, self._joining.finish),
+            "put settings in force": (IN_FORCE_EVERY_S, self._come_into_force),
+            "own addresses": (OWN_ADDRESSES_EVERY_S, self._cluster.restore_own_addresses),
+            "network managers": (WATCH_EVERY_S, self._look_at_managers),
+            "preferred gateway": (PREFERRED_EVERY_S, self._look_at_preference),
+            "housekeeping": (HOUSEKEEPING_EVERY_S, self._housekeep),
+            "alarms": (ALARMS_EVERY_S, self._log_alarms),
+            **{name: job for manager in self._managers for name, job in manager.periodic_jobs().items()},
+        }
+
+    def data_jobs(self) -> Periodic:
+        """Return the same of the jobs that there are once the database is shared."""
+        return {
+            **(self._data.data_jobs() if self._data else {}),
+            **(self._desk.periodic_jobs() if self._desk else {}),
+        }
+
+    def when_shared(self, call: Callable[[], None]) -> None:
+        """Call back once it is known that the database is shared; at once if it is."""
+        if self._data is not None:
+            self._data.when_shared(call)
+
+    def _housekeep(self) -> str:
+        self._creator.expire()
+        if self._maintenance_left_s() <= 0 and self._store.maintenance_until() is not None:
+            self._store.set_maintenance_until(None)
+        return f"{self._store.event_count()} events kept"
+
+    def _log_alarms(self) -> str:
+        found = self.situation()["alarms"]
+        self._alarm_log.look(found, boot_time_s())
+        return f"{len(found)} alarms"
+
+    def _look_at_managers(self) -> str:
+        heads = self._cluster.heads()
+        return self._other_managers.look(heads.applied.settings if heads else None)
+
+    def _look_at_preference(self) -> str:
+        """While a renewal is under way the order of its steps says who is active."""
+        heads = self._cluster.heads()
+        if heads is None or not heads.applied.settings.advanced.preferred:
+            return "no gateway is preferred"
+        why = "a renewal or an upgrade is under way" if self._renewal.under_way() else ""
+        self._hot.block_return(why)
+        return why or "nothing speaks against a return"
+
+    def _restore_maintenance(self) -> None:
+        left_s = min(self._maintenance_left_s(), MAX_MAINTENANCE_S)
+        if left_s > 0:
+            self._hot.restore_maintenance(left_s)
+
+    def _maintenance_left_s(self) -> float:
+        until = self._store.maintenance_until()
+        try:
+            return until.left_s() if until is not None else 0.0
+        except ValueError:  # what cannot be read is over
+            return 0.0
