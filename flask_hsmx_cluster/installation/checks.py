@@ -1,4 +1,4 @@
-"""Does this machine have what the installation page sets up? Each step is a check of its own; nothing is changed."""
+"""Checks this machine against the steps of the installation page, without changing anything."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
 
 @dataclass(frozen=True)
 class CheckResult:
-    """A step of the page that was looked at.
+    """The result of checking one step of the installation page.
 
     :param title: its heading, with the number.
     """
@@ -55,7 +55,7 @@ class CheckResult:
 
 @dataclass
 class MachineReport:
-    """What was looked at, in the order of the page."""
+    """The results, in the order of the page."""
 
     steps: list[CheckResult] = field(default_factory=list)
 
@@ -74,20 +74,20 @@ class MachineReport:
 
 @dataclass(frozen=True)
 class Machine:
-    """What the checks know.
+    """The input of the checks.
 
-    :param status: what the agent says of itself; None: it does not answer.
+    :param status: the agent's status; None if it does not answer.
     :param held: the settings in force; None: this gateway is in no cluster.
-    :param preflight: what the agent's preflight of these settings found.
-    :param looked: keys of the checks that it made.
+    :param preflight: the findings of the agent's preflight of these settings.
+    :param checked: keys of the checks that it made.
     """
 
     config: AgentConfig
     status: dict[str, Any] | None = None
     held: settings.Settings | None = None
     preflight: tuple[Finding, ...] = ()
-    looked: frozenset[str] = frozenset()
-    silent: ClusterError | None = None
+    checked: frozenset[str] = frozenset()
+    agent_error: ClusterError | None = None
 
     def links(self) -> list[str]:
         """Return this gateway's own addresses on the links."""
@@ -95,15 +95,15 @@ class Machine:
 
 
 def check_machine() -> MachineReport:
-    """Look at everything that is set up. Features that are not are left out.
+    """Run all checks. Features that are not configured are skipped.
 
     :raises ConfigError: the app's configuration cannot work.
     """
     here = _ask(agent_config())
     report = MachineReport()
-    for key, (title, text, look) in STEPS.items():
+    for key, (title, text, check) in STEPS.items():
         try:
-            findings = look(here)
+            findings = check(here)
         except ClusterError as error:
             findings = [Finding(f"{key}_unknown", error.message, error.remedy)]
         if findings is not None:
@@ -118,14 +118,13 @@ def _ask(config: AgentConfig) -> Machine:
             return Machine(config, status)
         preflight = state().call("preflight", settings=None)
     except ClusterError as error:
-        return Machine(config, silent=error)
+        return Machine(config, agent_error=error)
     return Machine(
-        config, status, settings.from_dict(held["settings"]), tuple(Finding(**one) for one in preflight["findings"]),
-        frozenset(one["key"] for one in preflight["checked"]),
+        config, status, settings.from_dict(held["settings"]),
+        tuple(Finding(**finding) for finding in preflight["findings"]),
+        frozenset(check["key"] for check in preflight["checked"]),
     )  # fmt: skip
 
-
-# -- network and firewall -------------------------------------------------------------------------------------
 
 _NETWORK = ("address_listed", "address_missing", "link_needs_carrier", "no_carrier", "port_managed",
             "port_missing")
@@ -133,25 +132,22 @@ _FIREWALL = ("firewall_anybody", "firewall_range", "port_closed", "ports_untried
 
 
 def check_network(here: Machine) -> list[Finding] | None:
-    """Are the links' addresses there at boot, and does nobody touch the shared ones?"""
-    return [one for one in here.preflight if one.key in _NETWORK] if here.held else None
+    """Check that the links have their addresses at boot, and that no other program manages the virtual IPs."""
+    return [finding for finding in here.preflight if finding.key in _NETWORK] if here.held else None
 
 
 def check_firewall(here: Machine) -> list[Finding] | None:
-    """Does the other gateway come in, and nobody else?"""
-    return [one for one in here.preflight if one.key in _FIREWALL] if "firewall" in here.looked else None
-
-
-# -- the environment ------------------------------------------------------------------------------------------
+    """Check that the firewall admits the peer and nobody else."""
+    return [finding for finding in here.preflight if finding.key in _FIREWALL] if "firewall" in here.checked else None
 
 
 def check_packages(_here: Machine) -> list[Finding]:
-    """Is every package of this environment there, in a version that works?"""
+    """Check that the required Python packages are installed in supported versions."""
     try:
         requirements = importlib.metadata.requires("flask-hsmx-cluster") or []
     except importlib.metadata.PackageNotFoundError:  # it is used from a checkout
         return []
-    return [finding for one in requirements if ";" not in one for finding in _package(one)]
+    return [finding for requirement in requirements if ";" not in requirement for finding in _package(requirement)]
 
 
 def _package(requirement: str) -> Iterator[Finding]:
@@ -175,12 +171,9 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(numbers)
 
 
-# -- the agent ------------------------------------------------------------------------------------------------
-
-
 def check_agent(here: Machine) -> list[Finding]:
-    """Does the agent run, by the present unit and in the version that is installed?"""
-    with_systemd = Path("/run/systemd/system").is_dir()  # else something of the host's own starts it
+    """Check that the agent runs with the current unit and in the installed version."""
+    with_systemd = Path("/run/systemd/system").is_dir()  # otherwise the host starts the agent
     return [*(_unit(here) if with_systemd else ()), *_agent(here)]
 
 
@@ -206,19 +199,16 @@ def _unit(here: Machine) -> Iterator[Finding]:
 
 
 def _agent(here: Machine) -> Iterator[Finding]:
-    if here.silent is not None or here.status is None:
-        error = here.silent or AgentUnavailable("The agent does not answer.")
+    if here.agent_error is not None or here.status is None:
+        error = here.agent_error or AgentUnavailable("The agent does not answer.")
         yield Finding("agent_silent", error.message, f"{error.remedy} Its log: journalctl -u hsmx-cluster-agent")
     elif (runs := here.status["node"]["version"]) != __version__:
         yield Finding("agent_old", f"The agent that runs is of version {runs}, and {__version__} is installed.",
                       "systemctl reload hsmx-cluster-agent", blocking=False)  # fmt: skip
 
 
-# -- the web app ----------------------------------------------------------------------------------------------
-
-
 def check_web(here: Machine) -> list[Finding]:
-    """Does the web app answer the other gateway, and does it reach the agent?"""
+    """Check that the web app answers the peer and reaches the agent."""
     return [*_web_users(here.config), *_web_answers(here)]
 
 
@@ -229,7 +219,7 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
     try:
         group = grp.getgrgid(os.stat(config.control_socket).st_gid)
     except (OSError, KeyError):
-        return  # there is no agent yet: that is told
+        return  # there is no agent yet, which check_agent reports
     for uid in filter(None, config.allowed_uids):
         try:
             user = pwd.getpwuid(uid)
@@ -261,7 +251,7 @@ def _without_group(uid: int, gid: int) -> str:
 
 
 def _web_answers(here: Machine) -> Iterator[Finding]:
-    """Send what the other gateway never would to the address at which that one asks."""
+    """Send an invalid message to this gateway's endpoint for the peer."""
     address, port = next(iter(here.links()), "127.0.0.1"), here.config.http_port
     where = f"{address}, TCP port {port}"
     connection = http.client.HTTPConnection(address, port, timeout=_WEB_TIMEOUT_S)
@@ -281,7 +271,7 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
             "web_other", f"What answers at {where} is not this app, or it keeps {here.config.peer_path} behind a login "
             f"(status {answer.status}).", "Let the web server pass this path on, and let no login stand before it.",
         )  # fmt: skip
-    elif answer.status in (403, 503) and here.silent is None:
+    elif answer.status in (403, 503) and here.agent_error is None:
         remedy = f"Restart the web app. Is its user in {ConfigVars.ALLOWED_UIDS}?"
         if not here.config.allowed_uids:
             remedy = (f"Set {ConfigVars.ALLOWED_UIDS} to the user id of the web app's workers (`id -u USER`). "
@@ -289,11 +279,8 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
         yield Finding("web_agent", "The web app answers, but may not use the agent's socket.", remedy)
 
 
-# -- the database ---------------------------------------------------------------------------------------------
-
-
 def check_database(here: Machine) -> list[Finding] | None:
-    """Is PostgreSQL ready, are the shared tables there, and will it listen on the links after a boot?"""
+    """Check that PostgreSQL is prepared, has the shared tables, and will listen on the links after a boot."""
     if not here.config.scope:
         return None  # nothing is replicated
     if os.geteuid() != 0:
@@ -301,17 +288,14 @@ def check_database(here: Machine) -> list[Finding] | None:
     return database.check(None, here.config.database_url, here.links(), here.config.scope)
 
 
-# -- features -------------------------------------------------------------------------------------------------
-
-
 def check_features(here: Machine) -> list[Finding] | None:
-    """Are the programs there that declared features need?"""
-    looks: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
+    """Check that the programs of the configured features are installed."""
+    features: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
         (here.config.files, _files), (here.config.services, _services),
         (here.held and here.held.pppoe, _pppoe), (here.config.firewall == "table", _table),
     )  # fmt: skip
-    wanted = [look for configured, look in looks if configured]
-    return [finding for look in wanted for finding in look(here)] if wanted else None
+    wanted = [check for configured, check in features if configured]
+    return [finding for check in wanted for finding in check(here)] if wanted else None
 
 
 def _program(name: str, package: str, what: str) -> Iterator[Finding]:
@@ -330,7 +314,7 @@ def _files(_here: Machine) -> Iterator[Finding]:
 
 
 def _services(here: Machine) -> Iterator[Finding]:
-    units = [one for one in ServicesConfig.from_json(here.config.services).services if one.unit]
+    units = [service for service in ServicesConfig.from_json(here.config.services).services if service.unit]
     if units and not machine.POLKIT.exists():
         yield Finding("polkit", f"{machine.POLKIT} is missing: the agent may not start the units of your services.",
                       INSTALL)  # fmt: skip
@@ -347,17 +331,14 @@ def _table(_here: Machine) -> Iterator[Finding]:
     yield from _program("nft", "nftables", "the agent cannot keep its packet rules")
 
 
-# -- the pair -------------------------------------------------------------------------------------------------
-
-
 def check_pair(here: Machine) -> list[Finding] | None:
-    """Does the preflight of the settings in force find anything, and would a fail-over work?"""
+    """Report the remaining preflight findings, and whether a failover would work."""
     if here.status is None:
         return None
     if here.held is None:
         return [Finding("not_formed", "This gateway is in no cluster yet.",
                         "flask cluster create, or flask cluster join", blocking=False)]  # fmt: skip
-    findings = [one for one in here.preflight if one.key not in (*_NETWORK, *_FIREWALL)]
+    findings = [finding for finding in here.preflight if finding.key not in (*_NETWORK, *_FIREWALL)]
     ready = here.status["readiness"]
     if not ready["ready"]:
         findings.append(Finding("not_ready", f"A fail-over would not work now. {' '.join(ready['reasons'])}",
@@ -365,7 +346,7 @@ def check_pair(here: Machine) -> list[Finding] | None:
     return findings
 
 
-#: By key: the page's step, what is asked, and the function that answers. None: it does not concern this machine.
+#: Heading, description and check of each step. A check returns None if it does not apply to this machine.
 STEPS: dict[str, tuple[str, str, Callable[[Machine], list[Finding] | None]]] = {
     "network": ("2. Network", "links have their addresses at boot, shared addresses are left alone", check_network),
     "packages": ("3. Packages", "the programs are there that your configuration needs", check_features),

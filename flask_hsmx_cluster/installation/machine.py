@@ -1,4 +1,4 @@
-"""Puts the agent's unit, its user and what declared features need onto this machine, and takes them away again."""
+"""Installs and removes the agent's systemd unit, its user, and the files that configured features need."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
 PPP_PEER = Path("/etc/ppp/peers/hsmx-cluster")
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
-#: systemd may wait for the agent that it starts, s.
+#: Time limit for starting or stopping the agent, s.
 _START_S = 60.0
 
-#: pppd is setuid root. Each of the settings that are taken back here implies NoNewPrivileges, which forbids that.
+#: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
 PPPOE_TEXT = """\
 # Lets the agent start pppd, which becomes root by its setuid bit. Written by `flask cluster agent install --pppoe`.
 [Service]
@@ -46,7 +46,7 @@ CapabilityBoundingSet=CAP_SETUID CAP_SETGID
 # pppd keeps its locks and its list of connections there.
 ReadWritePaths=/run
 """
-#: What pppd takes from root alone.
+#: Options that pppd accepts only from a file of root's.
 PPP_PEER_TEXT = "plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n"
 _SYSCTL_TEXT = """\
 # Written by `flask cluster agent install`: PostgreSQL listens on the links from its start, also if they have their
@@ -65,7 +65,7 @@ polkit.addRule(function (action, subject) {
 
 @dataclass(frozen=True)
 class Change:
-    """One thing that was done: to what, and what it is now."""
+    """A change to the machine: the object, and its new state."""
 
     what: str
     now: str
@@ -74,24 +74,24 @@ class Change:
 def app_path(given: str | None) -> str:
     """Return the value of ``FLASK_APP`` by which the present app is found from any directory.
 
-    :param given: as somebody has typed it; None: Flask looks for a file in the present directory.
+    :param given: the typed value; with None, Flask looks for a file in the current directory.
     """
     if given is None:
         given = next((name for name in ("wsgi.py", "app.py") if Path(name).exists()), "")
     path, name = re.fullmatch(r"(.*?)((?::(?![\\/]).*)?)", given, re.DOTALL).groups()  # type: ignore[union-attr]
     first = path.partition(".")[0]
-    here = any(Path(one).exists() for one in (path, f"{path}.py", first, f"{first}.py"))
+    here = any(Path(candidate).exists() for candidate in (path, f"{path}.py", first, f"{first}.py"))
     return (os.path.realpath(path) if path and here else path) + name
 
 
 def flask_command() -> tuple[str, ...]:
-    """Return how this environment's ``flask`` is started. The environment's own path counts, not where a link leads."""
+    """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment."""
     beside = Path(sys.executable).with_name("flask")
     return (str(beside),) if beside.exists() else (sys.executable, "-m", "flask")
 
 
 class Installer:
-    """Does the work, and remembers what was done.
+    """Installs or uninstalls the agent, and records the changes.
 
     :param config: the firmware's.
     :param run: runs a program, and raises :class:`ToolFailed`.
@@ -108,7 +108,7 @@ class Installer:
 
         A second run changes nothing; after an upgrade it brings the new unit.
 
-        :raises ClusterError: a program refused. What was done before stays, and a later run goes on.
+        :raises ClusterError: a program failed. Earlier changes stay, and another run continues.
         """
         _require_root()
         web = [self._web_user(uid) for uid in self._config.allowed_uids if uid]
@@ -117,7 +117,7 @@ class Installer:
             self._make_user()
         for name in web if group else ():
             self.restart_web |= self._join(name, group)
-        if units := [one.unit for one in self._config.services if one.unit]:
+        if units := [service.unit for service in self._config.services if service.unit]:
             self._write(POLKIT, _POLKIT_TEXT % (", ".join(f'"{name}"' for name in units), user))
         if pppoe:
             self._allow_pppoe(user)
@@ -141,11 +141,11 @@ class Installer:
         self.renewed = runs and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
 
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
-        """Stop the agent and take away what :meth:`install` wrote.
+        """Stop the agent and remove the files that :meth:`install` wrote.
 
         :param purge: its user, its group and its state directory, too.
-        :param force: purge also if this gateway is still in a cluster, which it then cannot go on with.
-        :raises ClusterError: it is, and that is not to be forced; or a program refused.
+        :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
+        :raises ClusterError: the gateway is still in a cluster, or a program failed.
         """
         _require_root()
         if purge and not force:
@@ -165,7 +165,7 @@ class Installer:
             self._purge()
 
     def _demand_left(self) -> None:
-        """Ask the agent or, once that is stopped, its store: without it a member could not write shared tables."""
+        """Refuse to purge a cluster member: without its node store it could not write shared tables."""
         from ..agent.store.store import FILE_NAME, NodeStore  # it takes a while to load
 
         path = self._config.state_dir / FILE_NAME
@@ -198,8 +198,6 @@ class Installer:
 
     def _note(self, what: str, now: str) -> None:
         self.changes.append(Change(what, now))
-
-    # -- users -------------------------------------------------------------------------------------------------
 
     def _web_user(self, uid: int) -> str:
         try:
@@ -241,8 +239,6 @@ class Installer:
         self._note(f"user {name}", f"in the group {group}")
         return True
 
-    # -- files -------------------------------------------------------------------------------------------------
-
     def _allow_pppoe(self, user: str) -> None:
         if _group("dip") is None or not PPP_PEER.parent.is_dir():
             raise RequestRefused("pppd is not installed.", "Install it: apt-get install ppp")
@@ -251,7 +247,7 @@ class Installer:
         self._write(PPPOE, PPPOE_TEXT)
 
     def _write(self, path: Path, text: str) -> None:
-        """Write a file for root alone to change, if it has another content. The former one is kept beside it."""
+        """Write a root-owned file if its content differs, and keep a backup of the old one."""
         present = path.read_text(errors="replace") if path.exists() else None
         if present == text:
             return
@@ -296,7 +292,7 @@ def _require_root() -> None:
 
 
 def site_of(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
-    """Return what this machine's unit has of its own, for the present app and environment.
+    """Return the machine-specific parts of the unit, for the current app and environment.
 
     :param environment_files: empty: those that the installed unit has.
     """

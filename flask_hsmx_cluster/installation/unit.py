@@ -1,4 +1,4 @@
-"""The agent's systemd unit: the shipped one, what of it a machine needs otherwise, and how an installed one differs."""
+"""Renders the agent's systemd unit for a machine, and compares an installed unit with the shipped one."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ INSTALLED = Path("/etc/systemd/system") / NAME
 #: Paths below these are hidden from the agent by the shipped unit.
 _HOMES = ("/home/", "/root/", "/run/user/")
 
-#: What a site sets as it likes, and restrictions: an agent without one of them works as well.
+#: Settings that are not compared: the site's own choices, and restrictions that the agent works without.
 _OWN = re.compile(
     "User|Group|SupplementaryGroups|Environment.*|WorkingDirectory|ExecStart.*|StateDirectory.*|Nice|OOM.*|Limit.*|CPU.*|"
     "CapabilityBoundingSet|NoNewPrivileges|Protect.*|Private.*|Restrict.*|Lock.*|Sys.*"
 )
-#: What does not work without a setting, where that does not say itself.
+#: The consequence of a missing setting, unless it is obvious.
 WHY = {
     "KillMode": "a stop would end services and database connections before the hand-over",
     "ExecReload": "the agent could not be renewed without a fail-over",
@@ -26,20 +26,20 @@ WHY = {
 }
 
 
-#: What a site adds to, in lists of the shipped unit: 0.1 told to, for files by rsync's own port.
+#: Lists that a site may extend. The manual of 0.1 asked for that, to serve files on rsync's own port.
 _RIGHTS = ("AmbientCapabilities", "CapabilityBoundingSet")
 
 
 @dataclass(frozen=True)
 class Site:
-    """What the unit of one machine has of its own.
+    """The machine-specific parts of the unit.
 
     :param app: value of ``FLASK_APP``.
     :param command: the program ``flask`` of the firmware's environment, and its first arguments if there are any.
     :param state_dir: the agent's state directory.
     :param environment_files: files with more variables, read by systemd. Empty: those of the former unit.
     :param writes: directories beside the state directory in which the agent writes.
-    :param former: the unit that is installed. What the site has set in it stays.
+    :param former: the installed unit. The site's settings in it are kept.
     """
 
     app: str
@@ -97,7 +97,7 @@ def _variables(former: dict[str, list[str]]) -> list[str]:
 
 
 def _writable(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
-    """Return the values of ``ReadWritePaths``: what is needed, and what may be missing, as an unmounted disk."""
+    """Return ``ReadWritePaths``: required paths, then optional ones, which may be on an unmounted disk."""
     found = [_quoted(path) for path in needed]
     words = [*map(_quoted, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
     return [*found, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in words if word not in found)]
@@ -114,7 +114,7 @@ def _quoted(word: str) -> str:
 
 
 def read(text: str, section: str = "Service") -> dict[str, list[str]]:
-    """Return the settings of a section, of a unit with its drop-ins behind it: the last one counts, lists add up."""
+    """Parse a section of a unit followed by its drop-ins. Values accumulate; an empty one resets them."""
     found: dict[str, list[str]] = {}
     within = ""
     for line in re.sub(r"\\\n[ \t]*", " ", text).splitlines():
@@ -128,7 +128,7 @@ def read(text: str, section: str = "Service") -> dict[str, list[str]]:
 
 
 def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
-    """Yield what an installed unit lacks of the shipped one: the setting, its value there, and the shipped value.
+    """Yield key, installed value and shipped value of each setting that differs.
 
     :param installed: the unit with its drop-ins behind it.
     """
@@ -155,6 +155,6 @@ _IMPLIES = (
 
 
 def forbids_setuid(installed: str) -> bool:
-    """Return whether programs that the agent starts get no rights by their setuid bit, as pppd needs."""
+    """Return whether the unit disables setuid, which pppd needs."""
     here = read(installed)
     return any(here.get(key, [])[-1:] not in ([], ["no"], ["false"], ["0"], ["off"]) for key in _IMPLIES)

@@ -1,27 +1,25 @@
-"""The section *Network interface*: a row for each configured port, filled in, fetched, read back.
+"""Edits, fetches and reads back both gateways' own addresses, for the page, REST and the command line.
 
-Pure: settings in their dict form and ports go in, rows and words come out. Page, REST and command line share it. What
-the other gateway tells of its ports is taken for hostile: any name, any number of them.
+The functions work on settings in dict form, and do not change their arguments.
+The peer's list of ports is untrusted: it may have any names and any length.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any
 
 from ..errors import ClusterError, RequestRefused
 from ..settings import fields
 from ..settings.addressing import PORT_NAME, Port
+from ..settings.values import Json
 from ..translate import gettext as _
 from ..translate import ngettext
 from . import config
 
-Json = dict[str, Any]
-
-#: Unmatched ports that are told, and characters of a name in them.
-TOLD, NAME_SHOWN = 20, 32
-#: Ports that somebody dials: their addresses are the access concentrator's to give.
+#: Unmatched ports that are reported, and the characters shown of a name.
+MAX_REPORTED, NAME_SHOWN = 20, 32
+#: Kinds of dial-up ports. The access concentrator assigns their addresses.
 _DIALLED = frozenset({"ppp", "tun"})
 
 
@@ -29,9 +27,9 @@ _DIALLED = frozenset({"ppp", "tun"})
 class Row:
     """A port with own addresses.
 
-    :param mine: what this gateway is to have: as the settings state it, else what it has.
-    :param other: what the other one is to have as the settings state it; empty: its own business.
-    :param stated: the settings state something of this port.
+    :param mine: this gateway's configured addresses, or else its current ones.
+    :param other: the peer's configured addresses; empty if the cluster does not manage them.
+    :param stated: the settings have an entry for this port.
     """
 
     port: str
@@ -43,10 +41,10 @@ class Row:
 
 @dataclass(frozen=True)
 class Fetched:
-    """What came of asking the other gateway.
+    """The peer's addresses, matched with this gateway's ports.
 
     :param found: its own addresses by port, for ports of the same name.
-    :param unmatched: in words, why there is nothing for a port.
+    :param unmatched: messages about ports without a match.
     """
 
     found: Mapping[str, tuple[str, ...]]
@@ -55,11 +53,11 @@ class Fetched:
 
 @dataclass(frozen=True)
 class ReadBack:
-    """What a gateway's kernel has on a port of the section.
+    """A gateway's current addresses on a port, compared with the settings.
 
     :param gateway: its name.
     :param present: None where the gateway has no such port, or has not answered.
-    :param text: in words.
+    :param text: the result, for the user.
     """
 
     port: str
@@ -71,7 +69,7 @@ class ReadBack:
 
 
 def static(port: Port) -> tuple[str, ...]:
-    """Return a port's own addresses that are set, not leased from DHCP or a router; what is malformed is left out."""
+    """Return a port's static addresses, without malformed ones and those from DHCP or a router."""
     leased = set(port.get("leased", ()))
     found = []
     for text in port.get("addresses", ()):
@@ -84,7 +82,7 @@ def static(port: Port) -> tuple[str, ...]:
 
 
 def _enterable(port: Port) -> tuple[str, ...]:
-    """Return what a port has, if it can be stated whole: what is left out of a statement would be removed."""
+    """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
     found = static(port)
     return found if len(found) <= config.MAX_ADDRESSES else ()
 
@@ -92,7 +90,7 @@ def _enterable(port: Port) -> tuple[str, ...]:
 def addresses(text: str) -> list[str]:
     """Read addresses with prefix lengths from a text in which commas, semicolons, blanks or line ends separate them.
 
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     return fields.several(text, fields.interface, config.MAX_ADDRESSES)
 
@@ -104,8 +102,8 @@ def cables(settings: Json, node_id: str) -> list[str]:
 
 
 def rows(settings: Json, node_id: str, ports: Iterable[Port]) -> list[Row]:
-    """Return a row for each port of this gateway that has a set address of its own, and for each in the settings."""
-    entries: dict[str, Json] = {one["port"]: one for one in settings.get(config.KEY, [])}
+    """Return a row for each port that has a static address on this gateway or an entry in the settings."""
+    entries: dict[str, Json] = {item["port"]: item for item in settings.get(config.KEY, [])}
     present = {str(port["name"]): _enterable(port) for port in ports if port.get("kind") not in _DIALLED}
     links = cables(settings, node_id)
     names = [name for name, own in present.items() if (own or name in entries) and name not in links]
@@ -113,7 +111,7 @@ def rows(settings: Json, node_id: str, ports: Iterable[Port]) -> list[Row]:
     for name in [*names, *(name for name in entries if name not in names)]:
         entry = entries.get(name, {"addresses": {}})
         mine = tuple(entry["addresses"].get(node_id) or present.get(name, ()))
-        other = next((tuple(each) for node, each in entry["addresses"].items() if node != node_id), ())
+        other = next((tuple(listed) for node, listed in entry["addresses"].items() if node != node_id), ())
         found.append(Row(name, mine, other, entry.get("apart", False), name in entries))
     return found
 
@@ -124,52 +122,52 @@ def leased_ports(ports: Iterable[Port]) -> list[str]:
 
 
 def crowded_ports(ports: Iterable[Port]) -> list[str]:
-    """Return the ports that have more addresses than can be entered: they stay their gateway's own business."""
+    """Return the ports with more addresses than the settings can hold. The cluster does not manage them."""
     return [str(port["name"]) for port in ports if static(port) and not _enterable(port)]
 
 
 def entries(settings: Json, node_id: str, peer_id: str, typed: Iterable[Row], ports: Iterable[Port]) -> list[Json]:
-    """Return the settings' entries of what was typed, beside those of ports that were not shown.
+    """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
 
-    What was merely shown is not stated: a port on which this gateway's field says what it has, and the other one's
-    says nothing, stays the business of each gateway's own network settings.
+    An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
+    each gateway's own network settings keep managing the port.
     """
     present = {str(port["name"]): _enterable(port) for port in ports}
-    before = {one["port"]: one for one in settings.get(config.KEY, [])}
+    before = {item["port"]: item for item in settings.get(config.KEY, [])}
     found = dict(before)
     for row in typed:
         found.pop(row.port, None)
         if row.mine == present.get(row.port, ()) and not row.other and row.port not in before:
             continue
-        both = {node: list(each) for node, each in ((node_id, row.mine), (peer_id, row.other)) if each}
+        both = {node: list(listed) for node, listed in ((node_id, row.mine), (peer_id, row.other)) if listed}
         if both:
             found[row.port] = {"port": row.port, "addresses": dict(sorted(both.items())), "apart": row.apart}
     return [found[port] for port in sorted(found)]
 
 
 def with_addresses(
-    settings: Json, port: str, sides: Mapping[str, Sequence[str]], apart: bool | None = None
+    settings: Json, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
 ) -> Json:
-    """Return settings with own addresses of gateways on a port; an empty list leaves that gateway to itself.
+    """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
 
-    :param sides: by node id; the others keep what they have.
-    :param apart: None: as it is.
+    :param by_node: addresses by node id; other nodes keep theirs.
+    :param apart: None keeps the current value.
     """
     before = settings.get(config.KEY, [])
-    entry: Json = next((one for one in before if one["port"] == port), {"addresses": {}})
-    both = {node: list(each) for node, each in {**entry["addresses"], **sides}.items() if each}
-    rest = [one for one in before if one["port"] != port]
+    entry: Json = next((item for item in before if item["port"] == port), {"addresses": {}})
+    both = {node: list(listed) for node, listed in {**entry["addresses"], **by_node}.items() if listed}
+    rest = [item for item in before if item["port"] != port]
     if both:
         ticked = entry.get("apart", False) if apart is None else apart
         rest.append({"port": port, "addresses": dict(sorted(both.items())), "apart": ticked})
-    return {**settings, config.KEY: sorted(rest, key=lambda one: str(one["port"]))}
+    return {**settings, config.KEY: sorted(rest, key=lambda item: str(item["port"]))}
 
 
 def fetched(settings: Json, node_id: str, peer_id: str, names: Sequence[str], ports: Iterable[Port]) -> Fetched:
     """Match the other gateway's ports with those of the section, by identical names only.
 
     :param names: of the section's rows.
-    :param ports: what the other gateway tells.
+    :param ports: the peer's ports.
     """
     theirs: dict[str, list[Port]] = {}
     for port in ports:
@@ -185,11 +183,11 @@ def fetched(settings: Json, node_id: str, peer_id: str, names: Sequence[str], po
             found[name] = _enterable(theirs[name][0])
     only_there = [name for name, same in theirs.items()
                   if name not in names and name not in links and any(static(port) for port in same)]
-    unmatched += [_only_there(name) for name in only_there[: TOLD + 1]]
-    told = [*unmatched[:TOLD]]
-    if (more := len(names) - len(found) + len(only_there) - len(told)) > 0:
-        told.append(ngettext("1 more is unmatched.", "%(n)s more are unmatched.", more))
-    return Fetched(found, tuple(told))
+    unmatched += [_only_there(name) for name in only_there[: MAX_REPORTED + 1]]
+    shown = [*unmatched[:MAX_REPORTED]]
+    if (more := len(names) - len(found) + len(only_there) - len(shown)) > 0:
+        shown.append(ngettext("1 more is unmatched.", "%(n)s more are unmatched.", more))
+    return Fetched(found, tuple(shown))
 
 
 def _why_not(name: str, same: Sequence[Port], links: Sequence[str]) -> str:
@@ -220,7 +218,7 @@ def _only_there(name: str) -> str:
 def read_back(
     settings: Json, node_id: str, ports: Sequence[Port], peer_ports: Sequence[Port] | None
 ) -> list[ReadBack]:
-    """Return what the kernels have, for each address that the settings state.
+    """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's; None: it has not answered.
     """
@@ -237,7 +235,7 @@ def read_back(
 def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[Port] | None) -> ReadBack:
     if ports is None:
         return ReadBack(port, gateway, wanted, None, False, _("has not answered: what it has is not known"))
-    same = next((one for one in ports if one["name"] == port), None)
+    same = next((candidate for candidate in ports if candidate["name"] == port), None)
     if same is None:
         return ReadBack(port, gateway, wanted, None, False, _("has no such port now"))
     present = static(same)
@@ -262,7 +260,7 @@ def ask_peer_ports(call: Callable[[str], Json]) -> tuple[list[Port] | None, Clus
 def report(
     held: Json, ports: Sequence[Port], peer_ports: Sequence[Port] | None, unanswered: ClusterError | None = None
 ) -> Json:
-    """Return the section as data: rows, what both kernels have, and what fetching would fill in.
+    """Return the section as JSON: its rows, the current addresses, and those that fetching would fill in.
 
     :param held: the agent's answer to ``settings``.
     :param unanswered: why the other gateway's ports are not known.
@@ -273,11 +271,11 @@ def report(
     settings, node_id = held["settings"], held["node_id"]
     peer_id = next((node["node_id"] for node in settings["nodes"] if node["node_id"] != node_id), "")
     shown = rows(settings, node_id, ports)
-    told = fetched(settings, node_id, peer_id, [row.port for row in shown], peer_ports or [])
+    peer = fetched(settings, node_id, peer_id, [row.port for row in shown], peer_ports or [])
     return {
         "interfaces": [asdict(row) for row in shown],
-        "read_back": [asdict(one) for one in read_back(settings, node_id, ports, peer_ports)],
-        "fetched": {port: list(found) for port, found in told.found.items()} if peer_ports is not None else {},
-        "unmatched": list(told.unmatched) if peer_ports is not None else [],
+        "read_back": [asdict(result) for result in read_back(settings, node_id, ports, peer_ports)],
+        "fetched": {port: list(found) for port, found in peer.found.items()} if peer_ports is not None else {},
+        "unmatched": list(peer.unmatched) if peer_ports is not None else [],
         "unanswered": unanswered.as_dict() if unanswered else None,
     }

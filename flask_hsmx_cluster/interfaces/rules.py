@@ -1,4 +1,4 @@
-"""Whether the gateways' own addresses make sense: a part of :mod:`flask_hsmx_cluster.settings.rules`."""
+"""Validation of the gateways' own addresses, called by :mod:`flask_hsmx_cluster.settings.rules`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _as_stated(ports: Mapping[str, Port], wanted: Mapping[str, tuple[Interface, 
 
 
 def check(settings: Settings, known: Known) -> list[Finding]:
-    """Return what is wrong with the own addresses of both gateways.
+    """Check the own addresses of both gateways.
 
     :param known: ports by name, by node id, as far as they are known, with the own addresses of the settings.
     """
@@ -34,7 +34,7 @@ def check(settings: Settings, known: Known) -> list[Finding]:
         return []
     return [
         *_check_ports(settings, known),
-        *_check_each(settings),
+        *_check_addresses(settings),
         *_check_duplicates(settings, known),
         *_check_subnets(settings, known),
         *_check_overlaps(settings, known),
@@ -43,10 +43,10 @@ def check(settings: Settings, known: Known) -> list[Finding]:
 
 def _entries(settings: Settings) -> Iterator[tuple[NetworkInterface, str, Interface, str]]:
     """Yield each address with its port's entry, its gateway's id and its place in the settings."""
-    for one in settings.interfaces:
-        for node, addresses in one.addresses.items():
+    for entry in settings.interfaces:
+        for node, addresses in entry.addresses.items():
             for address in addresses:
-                yield one, node, address, _field(one.port, node)
+                yield entry, node, address, _field(entry.port, node)
 
 
 def _field(port: str, node: str) -> str:
@@ -66,47 +66,47 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
     if len(settings.interfaces) > MAX_INTERFACES:
         text = f"There are more than {MAX_INTERFACES} network interfaces."
         yield Finding("count", text, "Remove some.", "interfaces")
-    counts = Counter(one.port for one in settings.interfaces)
-    for one in settings.interfaces:
-        if counts[one.port] > 1:
-            yield Finding("duplicate", f"{one.port} is entered twice.", "Remove one.", f"interfaces.{one.port}.")
-        for node in one.addresses:
-            where, name = _field(one.port, node), names.get(node, "The gateway")
+    counts = Counter(entry.port for entry in settings.interfaces)
+    for entry in settings.interfaces:
+        if counts[entry.port] > 1:
+            yield Finding("duplicate", f"{entry.port} is entered twice.", "Remove one.", f"interfaces.{entry.port}.")
+        for node in entry.addresses:
+            where, name = _field(entry.port, node), names.get(node, "The gateway")
             if node not in names:
                 yield Finding("interface_node", "An address belongs to an unknown gateway.", NO_MEMBER, where)
-            elif not PORT_NAME.fullmatch(one.port):
+            elif not PORT_NAME.fullmatch(entry.port):
                 yield Finding("port_missing", "This is no name of a network port.", "Choose a port.", where)
-            elif (node, one.port) in cables:
+            elif (node, entry.port) in cables:
                 yield Finding(
                     "on_cable",
-                    f"{one.port} is the {cables[node, one.port]} port of {name}.",
+                    f"{entry.port} is the {cables[node, entry.port]} port of {name}.",
                     "Change its address in that gateway's Network settings, and under Between the gateways.", where,
                 )
-            elif node in known and one.port not in known[node]:
+            elif node in known and entry.port not in known[node]:
                 yield Finding(
                     "port_missing",
-                    f"{name} has no network port {one.port}.",
+                    f"{name} has no network port {entry.port}.",
                     "Port names must be the same on both gateways. Make the port there, or leave the field empty.",
                     where,
                 )
 
 
-def _check_each(settings: Settings) -> Iterator[Finding]:
-    for _one, _node, address, where in _entries(settings):
+def _check_addresses(settings: Settings) -> Iterator[Finding]:
+    for _entry, _node, address, where in _entries(settings):
         if fault := address_fault(address):
             yield Finding("address", f"{address} {fault}.", ADDRESS_REMEDY, where)
 
 
 def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
     names = _names(settings)
-    shared: dict[Address, str] = {one.address.ip: "an IP alias" for one in settings.aliases}
-    shared |= {one.address.ip: "the gateway's address in a network" for one in settings.networks}
-    shared |= {one.address.ip: "a virtual IP" for one in settings.virtual_ips}
+    shared: dict[Address, str] = {alias.address.ip: "an IP alias" for alias in settings.aliases}
+    shared |= {network.address.ip: "the gateway's address in a network" for network in settings.networks}
+    shared |= {vip.address.ip: "a virtual IP" for vip in settings.virtual_ips}
     places: dict[Address, list[tuple[str, str]]] = {}  # where each address is entered: gateway and port
-    for one, node, address, _where in _entries(settings):
-        places.setdefault(address.ip, []).append((node, one.port))
-    entered = {(node, one.port) for one in settings.interfaces for node in one.addresses}
-    taken: dict[Address, str] = {}  # what stands elsewhere: on links, and on ports that are not in the section
+    for entry, node, address, _where in _entries(settings):
+        places.setdefault(address.ip, []).append((node, entry.port))
+    entered = {(node, entry.port) for entry in settings.interfaces for node in entry.addresses}
+    taken: dict[Address, str] = {}  # addresses on links, and on ports that are not in the section
     for link in settings.links:
         for node, end in link.ends.items():
             if (node, end.port) not in entered:
@@ -116,7 +116,7 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
             if (node, port["name"]) not in entered:
                 for address in own_addresses(port):
                     taken.setdefault(address.ip, f"{names.get(node, 'the gateway')} has it on {port['name']}")
-    for one, node, address, where in _entries(settings):
+    for entry, node, address, where in _entries(settings):
         ip = address.ip
         if ip in shared:
             yield Finding(
@@ -125,7 +125,7 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
             )
         elif ip in taken:
             yield Finding("duplicate", f"{ip} is in use: {taken[ip]}.", "Enter another address.", where)
-        elif elsewhere := [place for place in places[ip] if place != (node, one.port)]:
+        elif elsewhere := [place for place in places[ip] if place != (node, entry.port)]:
             other, there = elsewhere[0]
             yield Finding(
                 "duplicate", f"{ip} is in use: {names.get(other, 'the gateway')} has it on {there}.",
@@ -136,48 +136,48 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
 
 
 def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
-    """Where both gateways have addresses of a family on a port, each lies in a subnet of the other one's.
+    """If both gateways have addresses of one family on a port, each must be in a subnet of its peer.
 
-    That of a gateway whose addresses are not entered is its own business: it is told, and stops nothing.
+    A mismatch with addresses that the cluster does not manage is only a warning.
     """
     names = _names(settings)
-    for one in (one for one in settings.interfaces if not one.apart):
-        sides = {node: _side(one, node, known) for node in names}
-        for node in one.addresses:
-            others = [address for other in sides if other != node for address in sides[other]]
-            for address in sides.get(node, []):
+    for entry in (entry for entry in settings.interfaces if not entry.apart):
+        by_node = {node: _addresses_of(entry, node, known) for node in names}
+        for node in entry.addresses:
+            others = [address for other in by_node if other != node for address in by_node[other]]
+            for address in by_node.get(node, []):
                 beside = [other for other in others if other.version == address.version]
                 if beside and address.network not in [other.network for other in beside]:
                     yield Finding(
                         "apart",
-                        f"{address} and the other gateway's {beside[0]} on {one.port} are in different networks.",
+                        f"{address} and the other gateway's {beside[0]} on {entry.port} are in different networks.",
                         "Correct one of the two, or tick that they need not be in the same one.",
-                        _field(one.port, node),
-                        blocking=len(one.addresses) == len(names),
+                        _field(entry.port, node),
+                        blocking=len(entry.addresses) == len(names),
                     )
 
 
-def _side(one: NetworkInterface, node: str, known: Known) -> list[Interface]:
-    if node in one.addresses:
-        return list(one.addresses[node])
-    return own_addresses(known.get(node, {}).get(one.port, {}))
+def _addresses_of(entry: NetworkInterface, node: str, known: Known) -> list[Interface]:
+    if node in entry.addresses:
+        return list(entry.addresses[node])
+    return own_addresses(known.get(node, {}).get(entry.port, {}))
 
 
 def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
-    """Two ports of a gateway with one network: packets would take the wrong one."""
-    shared = [(one.port, one.address, "a virtual IP's") for one in settings.virtual_ips]
-    shared += [(one.port, one.address, "a subscriber network") for one in settings.networks]
-    nodes = {node for one in settings.interfaces for node in one.addresses}
+    """Refuse one network on two ports of a gateway: packets would take the wrong port."""
+    shared = [(vip.port, vip.address, "a virtual IP's") for vip in settings.virtual_ips]
+    shared += [(network.port, network.address, "a subscriber network") for network in settings.networks]
+    nodes = {node for entry in settings.interfaces for node in entry.addresses}
     beside = {node: Placed([*shared, *_networks_of(node, settings, known)]) for node in nodes}
-    for one, node, address, where in _entries(settings):
+    for entry, node, address, where in _entries(settings):
         if address_fault(address):
             continue
-        for port, other, whose in beside[node].overlapping(one.port, address):
+        for port, other, whose in beside[node].overlapping(entry.port, address):
             if other.ip != address.ip:
                 yield Finding(
                     "subnet_overlap",
-                    f"{address} on {one.port} lies in the network {other.network}, {whose}, on {port}: packets would "
-                    "take the wrong port.",
+                    f"{address} on {entry.port} lies in the network {other.network}, {whose}, on {port}: packets "
+                    "would take the wrong port.",
                     "Use networks that do not overlap.", where,
                 )
                 break
@@ -188,9 +188,9 @@ def _networks_of(node: str, settings: Settings, known: Known) -> Iterator[tuple[
     for link in settings.links:
         if node in link.ends:
             yield link.ends[node].port, link.ends[node].address, "that of a link"
-    for each in settings.interfaces:
-        for other in each.addresses.get(node, ()):
-            yield each.port, other, "its own"
+    for entry in settings.interfaces:
+        for other in entry.addresses.get(node, ()):
+            yield entry.port, other, "its own"
     for name, port in known.get(node, {}).items():
         for other in own_addresses(port):
             yield name, other, "its own"

@@ -1,21 +1,22 @@
-"""The section *Network interface* of the settings page, and what REST says of it."""
+"""The section *Network interface* of the settings page, and its REST endpoint."""
 
 from __future__ import annotations
 
 from flask import Blueprint, Response, jsonify
 
 from ..errors import ClusterError
+from ..settings.values import Json
 from ..translate import gettext as _
 from ..web import page
 from ..web.access import needs
 from ..web.form_fields import Ports
 from ..web.forms import SettingsForm
-from ..web.page import Json, call, json_error
+from ..web.page import call, json_error
 from . import config, edit
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add what REST says of the section."""
+    """Add the REST endpoint."""
     blueprint.add_url_rule("/api/interfaces", "api_get_interfaces", api_interfaces, methods=["GET"])
 
 
@@ -32,18 +33,18 @@ def rows(held: Json, ports: Ports) -> Json:
     """Return the section's part of the data of a :class:`SettingsForm`."""
     return {"interfaces": [
         {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
-        for row in _all(held, ports)[: config.MAX_INTERFACES]
+        for row in _all_rows(held, ports)[: config.MAX_INTERFACES]
     ]}
 
 
-def _all(held: Json, ports: Ports) -> list[edit.Row]:
-    """Return all rows: first those that the settings name, which are never too many for the page."""
+def _all_rows(held: Json, ports: Ports) -> list[edit.Row]:
+    """Return all rows. If there are too many for the page, the configured ones come first: they always fit."""
     found = edit.rows(held["settings"], held["node_id"], ports)
     return found if len(found) <= config.MAX_INTERFACES else sorted(found, key=lambda row: not row.stated)
 
 
 def stated(form: SettingsForm, held: Json, ports: Ports) -> Json:
-    """Return the section's part of the settings, of what was typed. Call it on a valid form only."""
+    """Return the section's part of the settings from a valid form."""
     typed = [row.form.row() for row in form.interfaces]
     found = edit.entries(held["settings"], held["node_id"], form.peer_id, typed, ports)
     return {config.KEY: found} if found else {}
@@ -77,15 +78,15 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
 
 
 def around(held: Json, ports: Ports, *, look: bool = False) -> Json:
-    """Return what the section shows besides its fields.
+    """Return the section's template context.
 
-    :param look: read back what both kernels have.
+    :param look: read the current addresses of both gateways.
     """
     settings, node_id = held["settings"], held["node_id"]
     shown: Json = {
         "leased": edit.leased_ports(ports), "crowded": edit.crowded_ports(ports),
         "cables": edit.cables(settings, node_id),
-        "left_out": len(_all(held, ports)[config.MAX_INTERFACES :]),
+        "left_out": len(_all_rows(held, ports)[config.MAX_INTERFACES :]),
     }  # fmt: skip
     if look:
         peer_ports, error = edit.ask_peer_ports(call)

@@ -11,16 +11,16 @@ from dataclasses import dataclass, field, replace
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import model, parsing, rules
+from ..settings.values import Json
 from ..translate import gettext as _
 from ..translate import ngettext
 from . import edit
 from .config import MAX_ALIASES
-from .edit import Json
 
 SEPARATORS = "\t;,|"
-#: Lines over which a row may go, where a cell in quotes has line breaks.
+#: Lines that a row may span if a quoted cell has line breaks.
 ROW_LINES = 8
-#: What a column holds, by its name in lower-case letters alone.
+#: Column names by kind of content, reduced to lower-case letters.
 _COLUMNS = {
     "address": "(public|external|virtual|alias|from|start|first)?(ipv?)?(ips?|ipv|addr|add?ress(es?)?|alias(es)?|range)"
                "(prefix|cidr|(net)?mask)?|(ip|range)?(from|first|start)",
@@ -30,17 +30,17 @@ _COLUMNS = {
     "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose",
 }
 _COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
-#: A column with such a name may hold prefix lengths, wherever it stands.
+#: A column with such a name may hold prefix lengths, in any position.
 _LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr", re.I)
 #: Longest list and longest line, characters; most lines.
 MAX_LIST, MAX_LINE, MAX_LINES = 256 * 1024, 2000, 10_000
 #: Longest file, bytes: no character takes more than four.
 MAX_FILE = 4 * MAX_LIST
-#: Mistakes of a list that are told.
-TOLD = 10
-#: Lines that say nothing: comments, rules, empty rows, the fence of a code block, Excel's hint at the separator.
-_NOTHING = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
-#: After words like these an address is what the note speaks of: "NAT for 10.1.0.5", "was 10.0.0.3".
+#: Mistakes reported for one list.
+MAX_REPORTED = 10
+#: Comments, rules, empty rows, the fence of a code block, and Excel's separator hint.
+_IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
+#: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
 _REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (to|->))\W*$", re.IGNORECASE)
 #: A note that begins like this may be a port that this gateway lacks.
 _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|br|bond)[0-9][\w.]*", re.I)
@@ -53,12 +53,9 @@ _LIKE_A_LENGTH = re.compile(
     r"^(?:subnet |[(\[])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])|\D(?:,| /) ([0-9]{1,3}) ?$", re.I)
 
 
-# A table of IP aliases as a spreadsheet saves it: which line is its header, and what a row's cells say.
-
-
 @dataclass(frozen=True)
 class Header:
-    """The names of a table's columns, and what each holds (a key of ``_COLUMNS``; '' if that is not known)."""
+    """A spreadsheet's column names and their kinds (a key of ``_COLUMNS``; empty if unknown)."""
 
     separator: str
     names: list[str]
@@ -72,21 +69,21 @@ class Header:
     def read(self, row: Sequence[str], ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
         """Return the address in a row, and its note.
 
-        :raises ValueError: says in words what is wrong.
+        :raises ValueError: with a message for the user.
         """
         if any(row[len(self.kinds):]):
             raise ValueError(_("It has more cells than the header. Put a note with a separator in quotes."))
-        said: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
+        by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
         for name, kind, cell in zip(self.names, self.kinds, row, strict=False):
             if not name and parsing.address_in(cell) and not is_prefix(cell):
                 raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
             if cell and cell != "-":
-                said[kind].append(cell)
-        if len(said["address"]) != 1:
-            raise ValueError(_("A row needs one address; this one has %(n)s.", n=len(said["address"])))
-        written = parsing.parse_address("-".join(said["address"] + said["last"])
-                                + "".join(f" /{cell.removeprefix('/')}" for cell in said["prefix"]))
-        for cell in said["port"]:
+                by_kind[kind].append(cell)
+        if len(by_kind["address"]) != 1:
+            raise ValueError(_("A row needs one address; this one has %(n)s.", n=len(by_kind["address"])))
+        written = parsing.parse_address("-".join(by_kind["address"] + by_kind["last"])
+                                + "".join(f" /{cell.removeprefix('/')}" for cell in by_kind["prefix"]))
+        for cell in by_kind["port"]:
             written = replace(written, port=parsing.port_of(written, cell, ports))
         beside = self.kinds.index("address") + 1
         for at, (name, kind, cell) in enumerate(zip(self.names, self.kinds, row, strict=False)):
@@ -94,33 +91,33 @@ class Header:
             doubtful = not kind and written.prefix is None and (at == beside or _LIKE_A_PREFIX.search(name))
             if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
                 raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
-        for cell in said[""] + said["note"]:
+        for cell in by_kind[""] + by_kind["note"]:
             if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
             if not written.port and parsing.port(cell, ports) in ports:
                 raise ValueError(_("%(cell)s is a port. Put it in a column named port.", cell=cell))
-        return written, "".join(said["note"])
+        return written, "".join(by_kind["note"])
 
 
 def find_header(line: str) -> Header | None:
-    """Return the header that a line without addresses is: it names a column of addresses."""
+    """Parse a line without addresses as a header. Return None unless it names an address column."""
     separator = max(SEPARATORS, key=line.count)
     try:
         names, _lines = cells([line], separator)
     except ValueError:
         return None
-    kinds = [_kind(name) for name in names]
-    if len(names) == 1:  # blanks make no columns: the lines below are read by what is in them
-        words = [_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
+    kinds = [_column_kind(name) for name in names]
+    if len(names) == 1:  # blanks do not separate columns: the lines below are parsed by content
+        words = [_column_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
         return Header("", [], []) if kinds == ["address"] or (all(words) and "address" in words) else None
-    # A note has little room: of several columns that could be it, the first one is.
+    # Notes are short, so only the first of several note columns is used.
     note = kinds.index("note") if "note" in kinds else None
     kinds = ["" if kind == "note" and at != note else kind for at, kind in enumerate(kinds)]
     return Header(separator, names, kinds) if "address" in kinds else None
 
 
 def cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
-    """Return the tidy cells of the row with which some lines begin, and how many lines it takes.
+    """Return the normalised cells of the first row, and the number of lines that it spans.
 
     :raises ValueError: a quotation mark would swallow other rows.
     """
@@ -133,21 +130,21 @@ def cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
 
 
 def is_prefix(cell: str) -> bool:
-    """Tell whether a cell is a netmask or a prefix length, whatever its column is called."""
+    """Return whether a cell is a netmask or a prefix length, whatever its column is called."""
     return bool(re.fullmatch(rf"/ ?[0-9]+|{parsing.NETMASK}", cell, re.I))
 
 
-def _kind(name: str) -> str:
+def _column_kind(name: str) -> str:
     found = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
     return found.lastgroup or "" if found else ""
 
 
 @dataclass
 class AliasList:
-    """What a list says.
+    """A parsed list.
 
-    :param rows: the aliases as they stand in settings; ``lines``: the number of each one's line.
-    :param left_out: titles and columns that were not read, in words.
+    :param rows: the aliases as entries of the settings; ``lines``: their line numbers.
+    :param left_out: messages about ignored titles and columns.
     """
 
     rows: list[Json] = field(default_factory=list)
@@ -165,8 +162,8 @@ class AliasList:
         :param before: the settings to which the list is added.
         """
         lines = {f"aliases.{at}": line for at, line in enumerate(self.lines, len(before.get("aliases", [])))}
-        return [replace(one, text=_("Line %(n)s: %(why)s", n=line, why=one.text))
-                if (line := lines.get(one.field.rpartition(".")[0])) else one for one in findings]
+        return [replace(finding, text=_("Line %(n)s: %(why)s", n=line, why=finding.text))
+                if (line := lines.get(finding.field.rpartition(".")[0])) else finding for finding in findings]
 
 
 def decoded(data: bytes) -> str:
@@ -189,7 +186,7 @@ def decoded(data: bytes) -> str:
 def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     """Read a list: on each line an address or a range and a note, or a table with a header.
 
-    :param port: of lines that name none.
+    :param port: the default port.
     :param ports: the names of this gateway's ports.
     :raises ChecksFailed: names the lines that are wrong.
     """
@@ -199,7 +196,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     wrong: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):
-        if at < next_row or (at not in headers and _says_nothing(line, header)):
+        if at < next_row or (at not in headers and _is_ignored(line, header)):
             continue
         if at in headers:
             header = headers[at]
@@ -229,13 +226,13 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
         found.lines += [at + 1] * len(rows)
     if wrong or not found.rows:
         raise _refusal(wrong)
-    if len(found.left_out) > TOLD:
-        found.left_out[TOLD:] = [_("Left out besides: %(n)s.", n=len(found.left_out) - TOLD)]
+    if len(found.left_out) > MAX_REPORTED:
+        found.left_out[MAX_REPORTED:] = [_("Left out besides: %(n)s.", n=len(found.left_out) - MAX_REPORTED)]
     return found
 
 
 def _lines(text: str) -> list[str]:
-    if len(text) > MAX_LIST or len(lines := parsing.seen(text).splitlines()) > MAX_LINES:
+    if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
         raise _too_long()
     for at, line in enumerate(lines):
         if len(line) > MAX_LINE:
@@ -244,7 +241,7 @@ def _lines(text: str) -> list[str]:
 
 
 def _headers(lines: Sequence[str]) -> dict[int, Header]:
-    """Return the headers by their places. Above the first address the last one counts: the others are titles."""
+    """Return the headers by line index. Above the first address only the last one counts: the others are titles."""
     found: dict[int, Header] = {}
     begun = False
     for at, line in enumerate(lines):
@@ -261,15 +258,15 @@ def _headers(lines: Sequence[str]) -> dict[int, Header]:
 
 
 def _is_title(line: str) -> bool:
-    """Tell whether a line above the header is no alias. A title may name a network: "Aliases in 10.0.0.0/24"."""
+    """Return whether a line above the header is a title. It may name a network: "Aliases in 10.0.0.0/24"."""
     return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
-def _says_nothing(line: str, header: Header | None) -> bool:
+def _is_ignored(line: str, header: Header | None) -> bool:
     line = parsing.tidy(line)
     if header and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
-        return False  # room "#12" in a table's first column is no comment
-    return bool(_NOTHING.fullmatch(line))
+        return False  # a room number such as "#12" in the first column is not a comment
+    return bool(_IGNORED.fullmatch(line))
 
 
 def _in_order(line: str, ports: Collection[str]) -> str:
@@ -312,13 +309,13 @@ def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedA
     name = parsing.port(name.rstrip(",;"), ports)
     if not written.port and name in ports and (port in ("", name) or not after):
         written, rest = replace(written, port=name), after
-    if doubt := _doubt(written, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
+    if doubt := _ambiguity(written, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
         raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
     return written, rest.removeprefix("# ")
 
 
-def _doubt(written: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
-    """Return why a note may have been meant as something else; '' if nothing speaks for that."""
+def _ambiguity(written: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
+    """Return why a note is ambiguous, or an empty string."""
     if found := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
         return _("Write %(what)s right after the address, and only once.", what=found[0][:40])
     if (second := parsing.address_in(note)) and not _REFERS.search(note.partition(second)[0]):
@@ -341,11 +338,11 @@ def _wrong(at: int, line: str, why: str) -> Finding:
 
 
 def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
-    told = list(wrong[:TOLD])
-    if len(wrong) > TOLD:
-        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - TOLD)
-        told.append(Finding("malformed", more, _("Correct the first ones, and look again."), "lines"))
-    return ChecksFailed(told or [Finding(
+    shown = list(wrong[:MAX_REPORTED])
+    if len(wrong) > MAX_REPORTED:
+        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - MAX_REPORTED)
+        shown.append(Finding("malformed", more, _("Correct the first ones, and look again."), "lines"))
+    return ChecksFailed(shown or [Finding(
         "malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")])
 
 
@@ -354,11 +351,8 @@ def _too_long() -> ChecksFailed:
     return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
 
 
-# Add a list of IP aliases through the agent, or say what that would add: for command line and REST.
-
-
 def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: bool = False) -> Json:
-    """Return the preview of a list with its warnings and, unless it is a dry run, the agent's answer to saving it.
+    """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.
 
     :param call: asks the agent.
     :raises ClusterError: nothing was added.
@@ -367,14 +361,14 @@ def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: boo
     if not held["formed"]:
         raise RequestRefused(_("This gateway is not in a cluster."), _("Create one, or join one."))
     ports = call("ports")["ports"]
-    found = read(lines, port, {one["name"] for one in ports})
+    found = read(lines, port, {own["name"] for own in ports})
     wanted = edit.added(held["settings"], "aliases", found.rows)
     try:
         findings = rules.check(model.from_dict(wanted), {held["node_id"]: ports})
-        if any(one.blocking for one in findings):
+        if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
         answer = {} if dry_run else call("propose", settings=wanted, base_revision=held["revision"])
     except ChecksFailed as error:
         raise ChecksFailed(found.by_line(error.findings, held["settings"])) from None
-    warnings = found.by_line((one for one in findings if one.field.startswith("aliases")), held["settings"])
-    return {**answer, **found.as_dict(), "findings": [one.as_dict() for one in warnings]}
+    warnings = found.by_line((finding for finding in findings if finding.field.startswith("aliases")), held["settings"])
+    return {**answer, **found.as_dict(), "findings": [finding.as_dict() for finding in warnings]}

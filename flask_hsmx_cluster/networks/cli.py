@@ -1,4 +1,4 @@
-"""``flask cluster network ...``: what lives on the active gateway only, and the gateways' own addresses."""
+"""``flask cluster network``: networks, IP aliases, routes, and the gateways' own addresses."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from . import alias_import, edit
 from .config import ADVERTISE
 
 T = TypeVar("T")
-#: Begins a line of the list that goes on with the entry above it.
+#: Indents a line of the list that continues the entry above it.
 _BELOW = " " * 9
 
 
@@ -42,14 +42,14 @@ def _list(text: str, as_json: bool) -> None:
     """List networks, aliases and routes."""
     found = edit.entries(in_force()["settings"], text)
     if as_json:
-        return print_json({"entries": [vars(one) for one in found]})
-    advertises = any(one.advertise for one in found)
-    sent = {one["port"]: one for one in call("status")["router_advertisements"]} if advertises else {}
-    for one in found:
-        _print_entry(one)
-        if one.advertise:
-            state = text_status.state(sent.get(one.port))
-            kind = text_status.kind(one.advertise)
+        return print_json({"entries": [vars(entry) for entry in found]})
+    advertises = any(entry.advertise for entry in found)
+    sent = {row["port"]: row for row in call("status")["router_advertisements"]} if advertises else {}
+    for entry in found:
+        _print_entry(entry)
+        if entry.advertise:
+            state = text_status.state(sent.get(entry.port))
+            kind = text_status.kind(entry.advertise)
             say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
     if not found:
         say(_("There is none."))
@@ -114,8 +114,8 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> 
         return print_json(answer)
     if dry_run:
         say(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(answer["aliases"])))
-        for one in edit.entries(answer):
-            _print_entry(one)
+        for entry in edit.entries(answer):
+            _print_entry(entry)
     else:
         say(_("Saved as revision %(n)s.", n=answer["revision"]))
         say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
@@ -159,16 +159,16 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
 @_network_command
 def interfaces(as_json: bool) -> None:
     """Show the own addresses of both gateways: as they are to be, and as both kernels have them."""
-    told = interfaces_edit.report(in_force(), call("ports")["ports"], *interfaces_edit.ask_peer_ports(call))
+    report = interfaces_edit.report(in_force(), call("ports")["ports"], *interfaces_edit.ask_peer_ports(call))
     if as_json:
-        return print_json(told)
-    for row in told["interfaces"]:
+        return print_json(report)
+    for row in report["interfaces"]:
         say(f"{row['port']:15} {', '.join(row['mine']) or '–':40} {', '.join(row['other']) or '–'}")
-    for one in told["read_back"]:
-        say(f"{'✓' if one['ok'] else '✕'} {one['port']}: {one['gateway']} {one['text']}.")
-    for text in told["unmatched"]:
+    for result in report["read_back"]:
+        say(f"{'✓' if result['ok'] else '✕'} {result['port']}: {result['gateway']} {result['text']}.")
+    for text in report["unmatched"]:
         say(f"! {text}")
-    if error := told["unanswered"]:
+    if error := report["unanswered"]:
         say(f"! {error['message']} {error['remedy']}")
     return None
 
@@ -184,9 +184,9 @@ def set_interface(
     """Set the own ADDRESSES of a GATEWAY on PORT; without any they are left to its own network settings."""
     read = _typed(f"interfaces.{port}", lambda: {"addresses": interfaces_edit.addresses(" ".join(addresses))})
     held = in_force()
-    node_id = next((one["node_id"] for one in held["settings"]["nodes"] if one["name"] == gateway), None)
+    node_id = next((node["node_id"] for node in held["settings"]["nodes"] if node["name"] == gateway), None)
     if node_id is None:
-        names = ", ".join(one["name"] for one in held["settings"]["nodes"])
+        names = ", ".join(node["name"] for node in held["settings"]["nodes"])
         raise ChecksFailed([Finding("malformed", _("No gateway is called %(name)s.", name=gateway),
                                     _("Name one of these: %(names)s.", names=names))])
     port = parsing.port(port, _ports())
@@ -200,35 +200,37 @@ def fetch_interfaces(as_json: bool) -> None:
     held, (peer_ports, error) = in_force(), interfaces_edit.ask_peer_ports(call)
     if error is not None:
         raise error
-    told = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
+    report = interfaces_edit.report(held, call("ports")["ports"], peer_ports)
     peer_id = next(node["node_id"] for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"])
     wanted, filled = held["settings"], {}
-    for row in told["interfaces"]:
-        if not row["other"] and (found := told["fetched"].get(row["port"])):
+    for row in report["interfaces"]:
+        if not row["other"] and (found := report["fetched"].get(row["port"])):
             filled[row["port"]] = found
             both = {held["node_id"]: list(row["mine"]), peer_id: found}
             wanted = interfaces_edit.with_addresses(wanted, row["port"], both)
     if not as_json:
-        for text in told["unmatched"]:
+        for text in report["unmatched"]:
             say(f"! {text}")
     if not filled:
-        return print_json({"filled": {}, "unmatched": told["unmatched"]}) if as_json else say(_("Nothing to fill in."))
+        return (
+            print_json({"filled": {}, "unmatched": report["unmatched"]}) if as_json else say(_("Nothing to fill in."))
+        )
     if as_json:
         answer = propose(held, wanted)
-        return print_json({**answer, "filled": filled, "unmatched": told["unmatched"]})
+        return print_json({**answer, "filled": filled, "unmatched": report["unmatched"]})
     return save(held, wanted, as_json)
 
 
-def _print_entry(one: edit.Entry) -> None:
-    say(f"{edit.kind(one.key):8} {one.address:28} {one.port:15} {one.remark}".rstrip())
+def _print_entry(entry: edit.Entry) -> None:
+    say(f"{edit.kind(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
 
 
 def _ports() -> set[str]:
-    return {one["name"] for one in call("ports")["ports"]}
+    return {port["name"] for port in call("ports")["ports"]}
 
 
 def _address_and_port(*arguments: str) -> tuple[str, str]:
-    """Return what belongs to the address, and the port unless that stands behind an ``@``."""
+    """Split arguments into address and port. The port is empty if the address names it after ``@``."""
     *before, last = [word for word in arguments if word] or [""]
     text = " ".join([*before, last])
     try:

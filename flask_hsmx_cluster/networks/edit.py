@@ -1,25 +1,23 @@
-"""What a person does to networks, aliases and routes: look through them, add some, remove some.
+"""Lists, adds, changes and removes networks, IP aliases and routes, for the page and the command line.
 
-Pure: settings in their dict form go in, changed ones come out. The page and the command line share it.
+The functions are pure and work on settings in dict form.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..notify import config as notify_config
 from ..pppoe import config as pppoe_config
 from ..settings import fields, parsing
 from ..settings.addressing import PORT_NAME
+from ..settings.values import Json
 from ..translate import gettext as _
 from . import config
 
-Json = dict[str, Any]
-
-_MOST = {
+_LIMITS = {
     "networks": config.MAX_NETWORKS,
     "aliases": config.MAX_ALIASES,
     "routes": config.MAX_ROUTES,
@@ -30,10 +28,10 @@ _MOST = {
 class Entry:
     """A network, an alias or a route as it is shown.
 
-    :param key: where it stands in the settings (``networks``, ``aliases``, ``routes``).
-    :param name: by which it is removed: its address without prefix length, or its destination.
-    :param words: its name or note; of a route its router.
-    :param advertise: of a network: its router advertisements (:data:`.edit.ADVERTISE`), with their DNS server.
+    :param key: its list in the settings (``networks``, ``aliases``, ``routes``).
+    :param name: identifies it: the address without prefix length, or a route's destination.
+    :param words: its name or note, or a route's router.
+    :param advertise: a network's kind of router advertisements (:data:`.config.ADVERTISE`).
     """
 
     key: str
@@ -46,7 +44,7 @@ class Entry:
 
     @property
     def remark(self) -> str:
-        """What is printed after its port."""
+        """The text printed after the port."""
         return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
 
 
@@ -56,34 +54,34 @@ def kind(key: str) -> str:
 
 
 def entries(settings: Json, text: str = "") -> list[Entry]:
-    """Return all of them, in the order of the settings, or those in which a text occurs."""
+    """Return the entries that contain a text, in the order of the settings."""
     found = [
-        *(Entry("networks", _host(one["address"]), one["address"], one["port"], one.get("name", ""),
-                one.get("advertise", ""), one.get("dns") or "")
-          for one in settings.get("networks", [])),
-        *(Entry("aliases", _host(one["address"]), one["address"], one["port"], one.get("note", ""))
-          for one in settings.get("aliases", [])),
-        *(Entry("routes", one["destination"], one["destination"], one.get("port") or "", one["via"])
-          for one in settings.get("routes", [])),
+        *(Entry("networks", _host(row["address"]), row["address"], row["port"], row.get("name", ""),
+                row.get("advertise", ""), row.get("dns") or "")
+          for row in settings.get("networks", [])),
+        *(Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", ""))
+          for row in settings.get("aliases", [])),
+        *(Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
+          for row in settings.get("routes", [])),
     ]
     wanted = parsing.tidy(text).lower()
     return [
-        one for one in found if wanted in f"{one.address}\n{one.port}\n{one.words}".lower()
+        entry for entry in found if wanted in f"{entry.address}\n{entry.port}\n{entry.words}".lower()
     ] if wanted else found
 
 
 def kept(settings: Json) -> Json:
-    """Return what other pages have put into settings: a form that does not show it must not lose it."""
+    """Return the parts of the settings that other pages edit, which the settings form must preserve."""
     return {key: settings[key] for key in (*config.KEYS, pppoe_config.KEY, notify_config.KEY) if key in settings}
 
 
 def network(
     address: str, port: str, name: str = "", advertise: str = "", dns: str = "", ports: Collection[str] = ()
 ) -> Json:
-    """Return a network of what was typed.
+    """Parse a network.
 
     :param ports: the names of this gateway's ports.
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     written = parsing.single(address)
     return {
@@ -96,32 +94,32 @@ def with_advertisements(settings: Json, name: str, advertise: str, dns: str = ""
     """Return settings in which a network has other router advertisements.
 
     :param name: the gateway's address in it.
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     wanted = str(parsing.single(name).first)
     rows = settings.get("networks", [])
-    if wanted not in {_host(one["address"]) for one in rows}:
+    if wanted not in {_host(row["address"]) for row in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
-    told = _advertised(advertise, dns)
+    advertised = _advertised(advertise, dns)
     return {**settings, "networks": [
-        {**{key: one[key] for key in one if key not in ("advertise", "dns")}, **told}
-        if _host(one["address"]) == wanted else one for one in rows
+        {**{key: row[key] for key in row if key not in ("advertise", "dns")}, **advertised}
+        if _host(row["address"]) == wanted else row for row in rows
     ]}
 
 
 def aliases(written: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[Json]:
     """Return an alias for each address that was written; without a prefix length each is a single address.
 
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     hosts, port, note = fields.hosts(written), _port(written, port, ports), _words(note)
-    return [{"address": str(one), "port": port, "note": note} for one in hosts]
+    return [{"address": str(host), "port": port, "note": note} for host in hosts]
 
 
 def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> Json:
-    """Return a route of what was typed.
+    """Parse a route.
 
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     return {"destination": str(fields.network(destination)), "via": str(fields.reference(via)),
             "port": parsing.port(port, ports) or None}
@@ -131,21 +129,21 @@ def named(settings: Json, key: str, name: str) -> Entry:
     """Return the network or alias with an address, without prefix length.
 
     :param key: ``networks`` or ``aliases``.
-    :raises RequestRefused: there is none.
+    :raises RequestRefused: it does not exist.
     """
-    found = next((one for one in entries(settings) if one.key == key and one.name == name), None)
+    found = next((entry for entry in entries(settings) if entry.key == key and entry.name == name), None)
     if found is None:
         raise _missing(name)
     return found
 
 
 def replaced(settings: Json, key: str, name: str, row: Json) -> Json:
-    """Return settings with another row in the place of a network or an alias.
+    """Return the settings with a network or an alias replaced.
 
     :raises RequestRefused: it is not there.
     """
     named(settings, key, name)
-    return {**settings, key: [row if _host(one["address"]) == name else one for one in settings[key]]}
+    return {**settings, key: [row if _host(old["address"]) == name else old for old in settings[key]]}
 
 
 def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
@@ -154,8 +152,8 @@ def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
     :raises ChecksFailed: there would be too many.
     """
     found = [*settings.get(key, []), *rows]
-    if len(found) > _MOST[key]:
-        raise ChecksFailed([Finding("count", _("There can be %(n)s at most.", n=_MOST[key]), _("Remove some."), key)])
+    if len(found) > _LIMITS[key]:
+        raise ChecksFailed([Finding("count", _("There can be %(n)s at most.", n=_LIMITS[key]), _("Remove some."), key)])
     return {**settings, key: found}
 
 
@@ -166,13 +164,13 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
     :raises RequestRefused: one of them is not there.
     """
     by_host: dict[str, list[Entry]] = {}
-    for one in entries(settings):
-        by_host.setdefault(_host(one.address), []).append(one)
+    for entry in entries(settings):
+        by_host.setdefault(_host(entry.address), []).append(entry)
     text = parsing.tidy(" ".join(names))
     if not text:
         raise RequestRefused(_("Nothing is named."), _("Name the addresses to remove."))
     gone: set[tuple[str, str]] = set()
-    count, most = 0, sum(_MOST.values())
+    count, most = 0, sum(_LIMITS.values())
     while text:
         try:
             found, text = _take_entries(text, by_host)
@@ -180,9 +178,9 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
             raise _missing(text.partition(" ")[0], str(error)) from None
         if (count := count + len(found)) > most:
             raise RequestRefused(_("More than %(n)s entries are named.", n=most), _("Name each once."))
-        gone |= {(one.key, one.address) for one in found}
+        gone |= {(entry.key, entry.address) for entry in found}
     return {**settings, **{
-        key: [one for one in settings[key] if (key, one["destination" if key == "routes" else "address"]) not in gone]
+        key: [row for row in settings[key] if (key, row["destination" if key == "routes" else "address"]) not in gone]
         for key in config.KEYS if key in settings
     }}
 
@@ -193,14 +191,14 @@ def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[E
     text = _after(kind(key), text) if key else text
     written, rest = parsing.take(text)
     found = []
-    for address in written.each():
+    for address in written.addresses():
         name = str(address.ip if written.prefix is None else address)
-        fitting = [one for one in by_host.get(str(address.ip), []) if name in (one.name, one.address)
-                   and key in ("", one.key) and written.port.lower() in ("", one.port.lower())]
+        fitting = [entry for entry in by_host.get(str(address.ip), []) if name in (entry.name, entry.address)
+                   and key in ("", entry.key) and written.port.lower() in ("", entry.port.lower())]
         if not fitting:
             raise _missing(f"{name}@{written.port}" if written.port else name)
         # A route to one host and an alias can be printed alike; only the route has no shorter name.
-        found.append(next((one for one in fitting if one.name == name), fitting[0]))
+        found.append(next((entry for entry in fitting if entry.name == name), fitting[0]))
     last = found[-1]
     after_port = _after(last.port, rest)
     # Without the port before it, an address is the next one to remove, even if the note reads the same.

@@ -1,6 +1,6 @@
-"""Whether subscriber networks, IP aliases and routes make sense: a part of :mod:`flask_hsmx_cluster.settings.rules`.
+"""Validation of networks, IP aliases and routes, called by :mod:`flask_hsmx_cluster.settings.rules`.
 
-There may be two thousand of them: each check passes over them once, and of a kind of finding the first few are told.
+There may be two thousand entries, so each check makes one pass and reports only its first findings.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from .config import (
     Route,
 )
 
-#: Findings of one kind that are told.
-TOLD = 10
+#: Findings reported for each key.
+MAX_REPORTED = 10
 
 _NO_OVERLAP = "Use networks that do not overlap."
-#: Prefix lengths from which on a network has no room for anybody.
+#: Prefix length of a single host, by IP version.
 _HOST = {4: 32, 6: 128}
 
 
 def check(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> list[Finding]:
-    """Return what is wrong with networks, aliases and routes.
+    """Check networks, aliases and routes.
 
     :param known: ports by name, by node id, as far as they are known.
     """
@@ -55,7 +55,7 @@ def entries(settings: Settings) -> list[tuple[str, Network | Alias]]:
 
 def _check_all(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     yield from _check_counts(settings)
-    yield from _check_each(settings)
+    yield from _check_entries(settings)
     yield from _check_ports(settings, known)
     yield from _check_duplicates(settings, known)
     yield from _check_overlaps(settings, known)
@@ -64,14 +64,14 @@ def _check_all(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> I
 
 
 def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
-    told: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
     for finding in findings:
-        told[finding.key] += 1
-        if told[finding.key] <= TOLD:
+        counts[finding.key] += 1
+        if counts[finding.key] <= MAX_REPORTED:
             yield finding
-    for key, count in told.items():
-        if count > TOLD:
-            more = f"There are {count - TOLD} more of this kind."
+    for key, count in counts.items():
+        if count > MAX_REPORTED:
+            more = f"There are {count - MAX_REPORTED} more of this kind."
             yield Finding(key, more, "Mend the first ones, and look again.", "aliases")
 
 
@@ -95,41 +95,43 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _check_each(settings: Settings) -> Iterator[Finding]:
-    for where, one in entries(settings):
-        if fault := address_fault(one.address):
-            yield Finding("address", f"{one.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
-        if not PORT_NAME.fullmatch(one.port):
+def _check_entries(settings: Settings) -> Iterator[Finding]:
+    for where, entry in entries(settings):
+        if fault := address_fault(entry.address):
+            yield Finding("address", f"{entry.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
+        if not PORT_NAME.fullmatch(entry.port):
             yield Finding(
-                "port_missing", f"{one.address} is on no network port.", "Choose a port.", f"{where}.port"
+                "port_missing", f"{entry.address} is on no network port.", "Choose a port.", f"{where}.port"
             )
-        words = one.name if isinstance(one, Network) else one.note
+        words = entry.name if isinstance(entry, Network) else entry.note
         if len(words) > MAX_WORDS or not words.isprintable():
             yield Finding(
-                "words", f"The text beside {one.address} is longer than {MAX_WORDS} characters, or has signs in it "
-                "that cannot be printed.", "Shorten it.", f"{where}.{'name' if isinstance(one, Network) else 'note'}",
+                "words", f"The text beside {entry.address} is longer than {MAX_WORDS} characters, or has signs in it "
+                "that cannot be printed.", "Shorten it.", f"{where}.{'name' if isinstance(entry, Network) else 'note'}",
             )
-        if isinstance(one, Network) and one.address.network.prefixlen == _HOST[one.address.version]:
+        if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST[entry.address.version]:
             yield Finding(
-                "network_size", f"{one.address} is one address, no network.",
+                "network_size", f"{entry.address} is one address, no network.",
                 "Enter the network's prefix length, or make it an IP alias.", f"{where}.address",
             )
 
 
 def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
-    """A port that one gateway lacks is told before it matters; one that no gateway has is a slip of the pen."""
+    """Warn of a port that one gateway lacks. Refuse a port that both lack: it is a typo."""
     names = {node.node_id: node.name for node in settings.nodes}
     cables = {
         end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()
     }
-    first = {one.port: (where, one) for where, one in reversed(entries(settings)) if PORT_NAME.fullmatch(one.port)}
-    for port, (where, one) in first.items():
+    first = {
+        entry.port: (where, entry) for where, entry in reversed(entries(settings)) if PORT_NAME.fullmatch(entry.port)
+    }
+    for port, (where, entry) in first.items():
         lacking = [names.get(node, "The other gateway") for node, ports in known.items() if port not in ports]
         if lacking:
             yield Finding(
                 "port_missing",
                 f"{' and '.join(lacking)} {'have' if len(lacking) > 1 else 'has'} no network port {port}: "
-                f"{one.address} would not be there while {' or '.join(lacking)} is active.",
+                f"{entry.address} would not be there while {' or '.join(lacking)} is active.",
                 "Port names must be the same on both gateways. Make the port there, or choose another one.",
                 f"{where}.port",
                 blocking=len(lacking) == len(settings.nodes),
@@ -137,7 +139,7 @@ def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) ->
         if port in cables:
             yield Finding(
                 "on_cable",
-                f"{one.address} is on {port}, the cable between the two gateways: no client is there.",
+                f"{entry.address} is on {port}, the cable between the two gateways: no client is there.",
                 "Choose the port of a network with clients.", f"{where}.port", blocking=False,
             )
 
@@ -145,11 +147,11 @@ def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) ->
 def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     own |= {address.ip for ports in known.values() for port in ports.values() for address in own_addresses(port)}
-    # A gateway that is absent has what was entered for it.
-    own |= {address.ip for one in settings.interfaces for each in one.addresses.values() for address in each}
+    # An unreachable gateway is assumed to have its configured addresses.
+    own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     seen: dict[Address, str] = {vip.address.ip: "a virtual IP" for vip in settings.virtual_ips}
-    for where, one in entries(settings):
-        address = one.address.ip
+    for where, entry in entries(settings):
+        address = entry.address.ip
         if address in seen:
             yield Finding(
                 "duplicate", f"{address} is entered twice: it is {seen[address]} already.", "Remove one of the two.",
@@ -161,70 +163,70 @@ def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]
                 "Choose an address that no machine has, or take it out of that gateway's network settings.",
                 f"{where}.address",
             )
-        seen.setdefault(address, "a network's gateway address" if isinstance(one, Network) else "an IP alias")
+        seen.setdefault(address, "a network's gateway address" if isinstance(entry, Network) else "an IP alias")
 
 
 def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
-    """Two ports with one network: packets would take the wrong one."""
+    """Refuse one network on two ports: packets would take the wrong port."""
     others: dict[tuple[str, Interface], str] = {
-        (end.port, _whole(end.address)): "one of a link" for link in settings.links for end in link.ends.values()
+        (end.port, _network_of(end.address)): "one of a link" for link in settings.links for end in link.ends.values()
     }
     for ports in known.values():
         for name, known_port in ports.items():
             for address in own_addresses(known_port):
-                others.setdefault((name, _whole(address)), "one of a gateway's own")
-    others |= {(vip.port, _whole(vip.address)): "a virtual IP's" for vip in settings.virtual_ips}
+                others.setdefault((name, _network_of(address)), "one of a gateway's own")
+    others |= {(vip.port, _network_of(vip.address)): "a virtual IP's" for vip in settings.virtual_ips}
     placed = Placed((port, network, whose) for (port, network), whose in others.items())
     seen: set[tuple[str, Interface]] = set()
-    for where, one in entries(settings):
-        place = (one.port, _whole(one.address))
-        if place in seen or address_fault(one.address):
+    for where, entry in entries(settings):
+        place = (entry.port, _network_of(entry.address))
+        if place in seen or address_fault(entry.address):
             continue
         seen.add(place)
-        for port, network, whose in placed.overlapping(one.port, one.address):
+        for port, network, whose in placed.overlapping(entry.port, entry.address):
             yield Finding(
                 "subnet_overlap",
-                f"{one.address} on {one.port} lies in the network {network.network}, {whose}, on {port}: packets "
+                f"{entry.address} on {entry.port} lies in the network {network.network}, {whose}, on {port}: packets "
                 "would take the wrong port.",
                 _NO_OVERLAP, f"{where}.address",
             )
             break
-        if isinstance(one, Network) and place not in others:
+        if isinstance(entry, Network) and place not in others:
             placed.add(*place, "a subscriber network")
 
 
-def _whole(address: Interface) -> Interface:
+def _network_of(address: Interface) -> Interface:
     """Return the network of an address as an interface, so that many addresses of one network count once."""
     return ip_interface(address.network)
 
 
 def _check_advertised(settings: Settings) -> Iterator[Finding]:
     advertised: Counter[str] = Counter()
-    for at, one in enumerate(settings.networks):
+    for at, network in enumerate(settings.networks):
         where = f"networks.{at}"
-        if one.advertise and one.address.version == 4:
+        if network.advertise and network.address.version == 4:
             yield Finding(
-                "advertise", f"{one.address} is an IPv4 network: routers are advertised in IPv6 networks only.",
+                "advertise", f"{network.address} is an IPv4 network: routers are advertised in IPv6 networks only.",
                 "Switch router advertisements off for it.", f"{where}.advertise",
             )
-        elif one.autonomous and one.address.network.prefixlen != 64:
+        elif network.autonomous and network.address.network.prefixlen != 64:
             yield Finding(
-                "advertise", f"{one.address} is no /64: guests make addresses of their own in a /64 only.",
+                "advertise", f"{network.address} is no /64: guests make addresses of their own in a /64 only.",
                 "Give it the prefix length 64, or let DHCPv6 give the addresses.", f"{where}.advertise",
             )
-        if one.dns is not None and not one.advertise:
+        if network.dns is not None and not network.advertise:
             yield Finding(
-                "dns", f"Nothing tells guests in {one.address} of the DNS server {one.dns}.",
+                "dns", f"Nothing tells guests in {network.address} of the DNS server {network.dns}.",
                 "Switch router advertisements on, or leave it out.", f"{where}.dns",
             )
-        elif one.dns is not None and (
-            fault := address_fault(ip_interface(one.dns)) if one.dns.version == 6 else "is no IPv6 address"
+        elif network.dns is not None and (
+            fault := address_fault(ip_interface(network.dns)) if network.dns.version == 6 else "is no IPv6 address"
         ):
-            yield Finding("dns", f"The DNS server {one.dns} {fault}.", "Enter its IPv6 address.", f"{where}.dns")
-        advertised[one.port] += bool(one.advertise)
-        if one.advertise and advertised[one.port] == MAX_ADVERTISED + 1:
+            yield Finding("dns", f"The DNS server {network.dns} {fault}.", "Enter its IPv6 address.", f"{where}.dns")
+        advertised[network.port] += bool(network.advertise)
+        if network.advertise and advertised[network.port] == MAX_ADVERTISED + 1:
             yield Finding(
-                "count", f"More than {MAX_ADVERTISED} networks on {one.port} are advertised.",
+                "count", f"More than {MAX_ADVERTISED} networks on {network.port} are advertised.",
                 "Switch router advertisements off for some.", f"{where}.advertise",
             )
 
@@ -234,8 +236,8 @@ def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
     shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
     return next(
         (
-            (one.port, one.address) for one in shared
-            if route.port in (None, one.port) and route.via in one.address.network and route.via != one.address.ip
+            (entry.port, entry.address) for entry in shared
+            if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
         ),
         None,
     )

@@ -10,12 +10,13 @@ from wtforms import Field, StringField, TextAreaField
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing
+from ..settings.values import Json
 from ..text import status as text_status
 from ..translate import gettext as _
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, PortField, clean
 from ..web.forms import RevisionForm
-from ..web.page import Answer, Json, call, ports
+from ..web.page import Answer, call, ports
 from . import alias_import, edit
 from .config import ADVERTISE
 

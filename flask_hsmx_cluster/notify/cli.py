@@ -1,4 +1,4 @@
-"""``flask cluster notify ...``: who is told of alarms and important events."""
+"""``flask cluster notify``: the targets that are notified of alarms and important events."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _notify_command = partial(command, group=notify_group)
 
 
 def _options(function: Function) -> Function:
-    """Add the options of a target; one that is not given keeps what it was."""
+    """Add a target's options. An omitted option keeps its value."""
     for names, kind, text in (
         ("--remind-h", int, "A reminder while an alarm lasts, after so many hours; 0: none."),
         ("--repeat-min", int, "The same alarm again at the earliest after so many minutes."),

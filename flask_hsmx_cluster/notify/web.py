@@ -11,12 +11,13 @@ from wtforms import BooleanField, PasswordField, StringField
 from ..errors import Finding
 from ..settings import model
 from ..settings.fields import NamedEntries
+from ..settings.values import Json
 from ..translate import gettext as _
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean, number, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, Json, call, demand
+from ..web.page import FLASH, Answer, call, demand
 from . import config, rules
 
 TARGETS = NamedEntries(

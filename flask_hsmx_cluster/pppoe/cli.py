@@ -23,7 +23,7 @@ _pppoe_command = partial(command, group=pppoe_group)
 
 
 def _options(function: Function) -> Function:
-    """Add the options of a connection; one that is not given keeps what it was."""
+    """Add a connection's options. An omitted option keeps its value."""
     for names, kind, text in (
         ("--mtu", int, f"Bytes; {config.MTU[1]} is usual."),
         ("--ac concentrator", str, "Only this access concentrator may answer."),

@@ -9,12 +9,13 @@ from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
 from ..settings.fields import NamedEntries
+from ..settings.values import Json
 from ..translate import gettext as _
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import PortField, clean, number, parsed_by, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, Json, call, demand, ports
+from ..web.page import FLASH, Answer, call, demand, ports
 from . import config
 
 CONNECTIONS = NamedEntries(

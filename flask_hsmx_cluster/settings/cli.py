@@ -65,7 +65,7 @@ def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
         wanted = copy.deepcopy(held["settings"])
         for edit in edits:
             apply_edit(wanted, edit)
-        ports = {one["name"] for one in call("ports")["ports"]}
+        ports = {port["name"] for port in call("ports")["ports"]}
         for virtual_ip in wanted["virtual_ips"]:
             virtual_ip["port"] = parsing.port(virtual_ip["port"], ports)
         return save(held, wanted, as_json)

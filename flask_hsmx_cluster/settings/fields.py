@@ -1,7 +1,7 @@
 """Turns typed fields and options into settings, for the pages and the command line.
 
-``spelling`` reads the text, ``rules`` decides what an address may be. Every :class:`ValueError` says in words what is
-wrong.
+:mod:`.parsing` reads the text, and :mod:`.addressing` decides which addresses are valid.
+Every :class:`ValueError` has a message for the user.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from ..translate import gettext as _
 from . import parsing
 from .addressing import address_fault
 from .model import MAX_REFERENCES, Address, Interface
+from .values import Json
 
-#: Longest text that says where the other gateway is, characters.
+#: Longest address of the peer, characters.
 ADDRESS_MAX = 64
-Json = dict[str, Any]
 
 
 def hosts(written: parsing.ParsedAddress) -> list[Interface]:
-    """Return the addresses that were written, if a gateway can have each."""
-    found = written.each()
-    for one in found:
-        if fault := address_fault(one):
-            raise ValueError(f"{one.ip} {fault}.")
+    """Return the parsed addresses. Each must be a valid host address."""
+    found = written.addresses()
+    for host in found:
+        if fault := address_fault(host):
+            raise ValueError(f"{host.ip} {fault}.")
     return found
 
 
@@ -42,14 +42,14 @@ def with_prefix(written: parsing.ParsedAddress) -> Interface:
 def interface(text: str, port: str = "") -> Interface:
     """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
 
-    :param port: the one chosen beside it, which the text may repeat.
+    :param port: the port selected next to the field, which the text may repeat.
     """
-    return with_prefix(_on(port, text))
+    return with_prefix(_parse_on_port(port, text))
 
 
 def reference(text: str) -> Address:
     """Read an address without prefix length."""
-    written = _on("", text)
+    written = _parse_on_port("", text)
     if written.prefix is not None:
         raise ValueError(_("Write the address alone here: %(address)s.", address=written.first))
     return hosts(written)[0].ip
@@ -59,12 +59,12 @@ def network(text: str) -> AnyNetwork:
     """Read a network, such as ``10.77.0.0/16``."""
     why, example = "", "10.77.0.0/16"
     try:
-        written = _on("", text)
+        written = _parse_on_port("", text)
     except ValueError as error:
         why = f"{error} "
     else:
         if written.prefix is not None:
-            found = written.each()[0].network
+            found = written.addresses()[0].network
             if found.network_address == written.first:
                 return found
             example = str(found)
@@ -113,7 +113,7 @@ def virtual_ip(text: str) -> dict[str, Any]:
 
 
 def peer(text: str) -> str:
-    """Read where the other gateway's pages are: an address, with a TCP port if it is not the usual one."""
+    """Read the address of the peer's web app, with an optional TCP port."""
     text = parsing.tidy(text)
     if len(text) > ADDRESS_MAX:
         raise ValueError(_("This is not an IP address."))
@@ -132,8 +132,8 @@ def peer(text: str) -> str:
     return f"[{address}]:{int(port)}" if address.version == 6 else f"{address}:{int(port)}"
 
 
-def _on(port: str, text: str) -> parsing.ParsedAddress:
-    """Read one address where its ``@port`` would be lost unless it is this one."""
+def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
+    """Read one address. Refuse an ``@port`` other than the given one, because it would be ignored."""
     written = parsing.single(text)
     if parsing.port_of(written, port) and not port:
         raise ValueError(_("No port is written here. Leave out @%(port)s.", port=written.port))

@@ -2,7 +2,7 @@
 
     ADDRESS [PREFIX] [- LAST [PREFIX]] [@PORT [PREFIX]]
 
-Whether a gateway may have the address is not decided here. Every :class:`ValueError` says in words what is wrong.
+Only the syntax is checked here. Every :class:`ValueError` has a message for the user.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from ..networks.config import MAX_ALIASES
 from ..translate import gettext as _
 from .model import Address, Interface
 
-#: Longest text that is an address or a range with all that belongs to it, characters.
+#: Longest address or range, including prefix and port, characters.
 MAX_ADDRESS_LENGTH = 120
-#: Editors and web pages leave these unseen: byte order mark, soft hyphen, blanks without width, marks of direction.
-_UNSEEN = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
+#: Left by editors and web pages: byte order mark, soft hyphen, zero-width spaces, direction marks.
+_INVISIBLE = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _DASH = "\\-\u2010-\u2015\u2212~"
 _ENDS = rf"(?=$|[ ,;/@#{_DASH}]|\.\.)"
 _ADDRESS = r"\[?((?:[0-9a-f]*:){2,8}(?:[0-9a-f]+(?:\.[0-9]+)*)?|[0-9]+(?:\.[0-9]+)+)\]?"
@@ -48,7 +48,7 @@ _MS = {name: ms for ms, names in (
     (60_000, "m min mins minute minutes"), (3_600_000, "h hr hrs hour hours"), (86_400_000, "d day days"),
 ) for name in names.split()}
 _NUMBER = r"[0-9]+(?:[.,][0-9]+)?|\.[0-9]+"
-_PART = rf"({_NUMBER}) ?([a-z]+) ?"
+_TIME_PART = rf"({_NUMBER}) ?([a-z]+) ?"
 
 
 @dataclass(frozen=True)
@@ -60,24 +60,24 @@ class ParsedAddress:
     prefix: int | None
     port: str
 
-    def each(self) -> list[Interface]:
+    def addresses(self) -> list[Interface]:
         """Return every address of it; without a prefix length each is a network of its own."""
         prefix = self.first.max_prefixlen if self.prefix is None else self.prefix
         return [ip_interface(f"{self.first + at}/{prefix}") for at in range(int(self.last) - int(self.first) + 1)]
 
 
-def seen(text: str) -> str:
-    """Return a text without the characters that nobody sees."""
-    return _UNSEEN.sub("", text)
+def strip_invisible(text: str) -> str:
+    """Remove invisible characters."""
+    return _INVISIBLE.sub("", text)
 
 
 def tidy(text: str) -> str:
-    """Return a text as it looks: on one line, with single plain blanks, accents joined to their letters."""
-    return " ".join(unicodedata.normalize("NFC", seen(text)).split())
+    """Normalise a text: one line, single spaces, NFC, no invisible characters."""
+    return " ".join(unicodedata.normalize("NFC", strip_invisible(text)).split())
 
 
 def take(text: str) -> tuple[ParsedAddress, str]:
-    """Read the address with which a tidy text begins; return it, and the rest."""
+    """Parse the address at the start of a normalised text. Return it and the rest."""
     found = _FIRST.match(text)
     if found is None:
         raise _no_address(text.partition(" ")[0])
@@ -130,11 +130,11 @@ def address_in(text: str) -> str:
 
 
 def port(text: str, known: Collection[str] = ()) -> str:
-    """Return a port's name as the gateway spells it. Linux tells ``LAN0`` from ``lan0``, so an exact match wins."""
+    """Return a port's name as the gateway spells it. Linux names are case-sensitive, so an exact match wins."""
     name = tidy(text).lstrip("@ ")
     if name in known:
         return name
-    alike = [one for one in known if one.lower() == name.lower()]
+    alike = [other for other in known if other.lower() == name.lower()]
     return alike[0] if len(alike) == 1 else name
 
 
@@ -169,7 +169,7 @@ def _last(first: Address, found: re.Match[str]) -> Address:
     if found.re is _LAST:
         last = _address(found[1])
     elif first.version == 6 or (" " in found[0] and re.match(r" [^\W\d]", found.string[found.end():])):
-        # "::9-12" may count in tens or in sixteens, and "10.0.0.7 - 12 printers" may be a note.
+        # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:
         last = _address(f"{str(first).rpartition('.')[0]}.{found[1]}")
@@ -181,7 +181,7 @@ def _last(first: Address, found: re.Match[str]) -> Address:
 
 
 def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
-    """Return the prefix length written at a place, or else the one before, and where the text goes on."""
+    """Return the prefix length at an offset, or else ``before``, and the offset after it."""
     while found := _PREFIX.match(text, at):
         length = _length("".join(found.groups("")), address)
         if before not in (None, length):
@@ -209,13 +209,10 @@ def _length(text: str, address: Address) -> int:
     return bits.count("1")
 
 
-# Times as people write them: ``200ms``, ``0.2 s``, ``1h 30min``, or a bare number in the setting's own unit.
-
-
 def parse_time(text: str, unit: str) -> int:
-    """Return a time in a unit, or without a unit a count. Nothing is rounded.
+    """Convert ``200ms``, ``0.2 s``, ``1h 30min`` or a bare number to a unit, exactly. No unit means a count.
 
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     if len(text.strip()) > MAX_TIME_LENGTH:
         raise ValueError(_("At most %(n)s characters.", n=MAX_TIME_LENGTH))
@@ -226,8 +223,8 @@ def parse_time(text: str, unit: str) -> int:
         raise ValueError(_("Enter a whole number."))
     if re.fullmatch(_NUMBER, text):
         text += unit
-    parts = re.findall(_PART, text)
-    if not re.fullmatch(f"(?:{_PART})+", text) or any(name not in _MS for _number, name in parts):
+    parts = re.findall(_TIME_PART, text)
+    if not re.fullmatch(f"(?:{_TIME_PART})+", text) or any(name not in _MS for _number, name in parts):
         raise ValueError(_("Enter a whole number of %(unit)s, or a time such as 200ms, 3s, 5min or 1h.", unit=unit))
     if any(re.fullmatch(r"[1-9][0-9]{0,2}[.,][0-9]{3}", number) for number, _name in parts):
         raise ValueError(_("This may be thousands or a fraction. Write it without point or comma."))
@@ -239,9 +236,9 @@ def parse_time(text: str, unit: str) -> int:
 
 
 def stale_wait(text: str) -> int | None:
-    """Read how long a gateway with older data waits, s, or ``never`` if it is not to serve by itself at all.
+    """Parse how long a gateway with stale data waits, in seconds. ``never`` (None) means until an operator acts.
 
-    :raises ValueError: says in words what is wrong.
+    :raises ValueError: with a message for the user.
     """
     if tidy(text).lower() == "never":
         return None

@@ -1,7 +1,7 @@
 """Settings that a person wrote as JSON: normalises addresses and times, and refuses misspelt keys.
 
 :func:`.model.from_dict` stays strict, because it also reads what is signed and what the other gateway sends.
-What it takes anyway is not touched here, and what has the wrong shape is left for it to refuse.
+Values that it accepts are not changed here, and values of the wrong shape are left for it to refuse.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ..networks.config import MAX_ALIASES
 from ..translate import gettext as _
 from . import fields, parsing
 
-#: Where addresses stand (``*``: each entry), with the settings' own reader and the one for people.
+#: Paths of addresses (``*``: each entry), with the strict parser and the lenient one.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
     "settings.interfaces.*.addresses.*.*": (ip_interface, fields.interface),
     "settings.routes.*.destination": (ip_network, fields.network),
@@ -30,7 +30,7 @@ _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] =
 }
 #: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
 _SHARED = ("settings.virtual_ips.*", "settings.networks.*", "settings.aliases.*", "settings.routes.*")
-#: So many are named at once: the same mistake may be in each row of a long list.
+#: Unknown keys reported at once: the same mistake may be in each row of a long list.
 MOST_NAMED = 10
 _fields = cache(get_type_hints)
 
@@ -46,15 +46,15 @@ def respell(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
         for path in (*_SHARED, "settings.links.*.ends.*", "ends.*"):
             for holder, key, place in _texts(body, f"{path}.address"):
                 where = place
-                if not _takes(ip_interface, holder[key]):
-                    _place(holder, needs_prefix="aliases" not in path)
+                if not _parses(ip_interface, holder[key]):
+                    _normalise_address(holder, needs_prefix="aliases" not in path)
             for holder, key, _where in _texts(body, f"{path}.port"):
                 name = holder[key]
                 holder[key] = parsing.port(name, known() if path in _SHARED and name != name.lower() else ())
         for path, (strict, lenient) in _ADDRESSES.items():
             for holder, key, place in _texts(body, path):
                 where = place
-                if not _takes(strict, holder[key]):
+                if not _parses(strict, holder[key]):
                     holder[key] = str(lenient(holder[key]))
         for holder, key, place in _texts(body, "settings.advanced.*"):
             where = place
@@ -68,14 +68,14 @@ def respell(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
             "malformed", f"{where}: {error}", _("Correct it, and try again."), where)]) from None
 
 
-def _place(entry: dict[str, Any], *, needs_prefix: bool) -> None:
+def _normalise_address(entry: dict[str, Any], *, needs_prefix: bool) -> None:
     written, beside = parsing.single(entry["address"]), entry.get("port", "")
     entry["address"] = str(fields.with_prefix(written) if needs_prefix else fields.hosts(written)[0])
     if written.port and isinstance(beside, str):
         entry["port"] = parsing.port_of(written, beside)
 
 
-def _takes(read: Callable[[str], object], text: str) -> bool:
+def _parses(read: Callable[[str], object], text: str) -> bool:
     with suppress(ValueError):
         read(text)
         return True
@@ -83,7 +83,7 @@ def _takes(read: Callable[[str], object], text: str) -> bool:
 
 
 def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, str]]:
-    """Yield the texts at a path: what holds each, its key there, and its whole path."""
+    """Yield container, key and full path of each string at a path."""
     if not isinstance(holder, dict | list) or len(holder) > MAX_ALIASES:
         return
     step, _dot, below = path.partition(".")
@@ -95,33 +95,31 @@ def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, 
                 yield holder, key, f"{above}{key}"
 
 
-# Misspelt keys in settings that a person has written: unnoticed, ``alias`` for ``aliases`` would delete them all.
-# This is not part of reading settings, which also come from the store and from the other gateway.
-
-
 def demand_known(data: object, kind: Any, name: str) -> None:
-    """Hold the keys of a dict form, at any depth, against the fields of its dataclasses. Values are not looked at.
+    """Refuse keys, at any depth, that the dataclasses lack. Values are not checked.
 
-    :param kind: the type that it stands for, such as ``Settings``.
-    :param name: what its writer calls it.
+    An unnoticed ``alias`` for ``aliases`` would delete all aliases. Stored settings and the peer's skip this check.
+
+    :param kind: the data's type, such as ``Settings``.
+    :param name: the data's key in the request.
     :raises ChecksFailed: names the keys that do not exist.
     """
-    if findings := list(islice(_unknown(data, kind, name), MOST_NAMED)):
+    if findings := list(islice(_unknown_keys(data, kind, name), MOST_NAMED)):
         raise ChecksFailed(findings)
 
 
-def _unknown(data: object, kind: Any, path: str) -> Iterator[Finding]:
+def _unknown_keys(data: object, kind: Any, path: str) -> Iterator[Finding]:
     if isinstance(data, list) and get_origin(kind) is tuple:
         for number, row in enumerate(data):
-            yield from _unknown(row, get_args(kind)[0], f"{path}.{number}")
+            yield from _unknown_keys(row, get_args(kind)[0], f"{path}.{number}")
     elif isinstance(data, dict) and get_origin(kind) is Mapping:
         for key, value in data.items():
-            yield from _unknown(value, get_args(kind)[1], f"{path}.{key:.60}")
+            yield from _unknown_keys(value, get_args(kind)[1], f"{path}.{key:.60}")
     elif isinstance(data, dict) and isinstance(kind, type) and is_dataclass(kind):
         known = _fields(kind)
         for key, value in data.items():
             if key in known:
-                yield from _unknown(value, known[key], f"{path}.{key}")
+                yield from _unknown_keys(value, known[key], f"{path}.{key}")
             else:
                 near = get_close_matches(key[:60].lower(), known, n=1)
                 remedy = f"Did you mean {near[0]!r}?" if near else f"Known: {', '.join(known)}."

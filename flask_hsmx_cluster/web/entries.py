@@ -11,10 +11,11 @@ from wtforms import Field
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..settings import model, rules
 from ..settings.fields import NamedEntries
+from ..settings.values import Json
 from ..translate import gettext as _
 from .access import needs
 from .forms import RevisionForm
-from .page import FLASH, Answer, Json, call, demand, http_status, page, ports, say_saved
+from .page import FLASH, Answer, call, demand, http_status, page, ports, say_saved
 
 
 class EntryForm(RevisionForm):

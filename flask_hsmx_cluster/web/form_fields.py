@@ -1,4 +1,4 @@
-"""The fields of the forms, and what each takes."""
+"""Form fields, filters and validators."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ clean = trimmed(ECHO_MAX)
 
 
 def port_label(port: Mapping[str, Any]) -> str:
-    """Return a port as it is offered: its name, its addresses, and what is missing."""
+    """Return a port's label: name, addresses, and whether it lacks a carrier."""
     own = ", ".join(port["addresses"]) or _("no address")
     return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no cable"))
 
@@ -71,7 +71,7 @@ class Within:
 class TimeField(IntegerField):
     """A whole number of a unit, which may be typed with any unit."""
 
-    widget = TextInput()  # a browser lets no letters into a field for numbers
+    widget = TextInput()  # browsers refuse letters in a number input
 
     def __init__(self, unit: str, **options: Any) -> None:
         super().__init__(**options)
@@ -90,7 +90,7 @@ def number(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
 
 
 class _Select:
-    """Draws a choice."""
+    """Renders a :class:`ChoiceField`."""
 
     def __call__(self, field: ChoiceField, **attributes: Any) -> Markup:
         kept = [] if not field.data or field.data in dict(field.choices) else [(field.data, field.data)]
@@ -107,7 +107,7 @@ def _attributes(**values: Any) -> Markup:
 
 
 class ChoiceField(StringField):
-    """A choice of texts. What was sent stays chosen, whether it was offered or not."""
+    """A select field that keeps the submitted value, even if it was not offered."""
 
     widget = _Select()
 
@@ -127,7 +127,7 @@ class PortField(ChoiceField):
         self._choose_from([(port["name"], port_label(port)) for port in ports], _("%(port)s (not found)"))
 
     def suggest(self, ports: Ports) -> None:
-        """Suggest the names of another gateway's ports, and take any."""
+        """Suggest port names, but accept any: the peer may have other ports."""
         self._known = None
         self._choose_from([(port["name"], port["name"]) for port in ports], "%(port)s")
 

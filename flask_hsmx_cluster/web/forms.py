@@ -1,6 +1,6 @@
-"""The forms. Each checks its fields; what was found across fields is attached to them afterwards.
+"""The form base classes, and the forms of the main pages.
 
-A form keeps whatever was typed, however wrong: nothing is lost when it is shown again.
+A form validates its fields; findings that span fields are attached afterwards. Invalid input is shown again.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ class EndForm(Form):
         return False
 
     def end(self) -> dict[str, Any]:
-        """Return the end as it stands in settings."""
+        """Return the input as a link's end in the settings."""
         return {"port": self.port.data, "address": str(fields.interface(self.address.data, self.port.data))}
 
 
 class VirtualIPForm(EndForm):
-    """A shared address and its port."""
+    """A virtual IP and its port."""
 
     off_subnet = BooleanField()
     virtual_mac = BooleanField()
@@ -64,7 +64,7 @@ class VirtualIPForm(EndForm):
 
 
 class LinkForm(Form):
-    """A link's two ends: this gateway's and the other one's."""
+    """A link's two ends: this gateway's and the peer's."""
 
     mine = FormField(EndForm)
     other = FormField(EndForm)
@@ -85,7 +85,7 @@ class InterfaceForm(Form):
 
 
 class _Rows(FieldList):
-    """Rows of a form. Names of fields that no page of ours makes are passed over."""
+    """A field list that ignores malformed field names."""
 
     def _extract_indices(self, prefix: str, formdata: Iterable[str]) -> Iterator[int]:
         wanted = re.compile(re.escape(prefix) + r"-([0-9]{1,4})-")
@@ -95,10 +95,10 @@ class _Rows(FieldList):
 
 
 class _Form(FlaskForm):
-    """Base of all forms. Hidden fields have no id: several forms stand on one page."""
+    """Base of all forms. Hidden fields have no id, because a page has several forms."""
 
     class Meta(FlaskForm.Meta):
-        """As Flask-WTF's, but always with a token, and no body is read as JSON: of a form's fields all are texts."""
+        """Always requires a CSRF token. Never reads a JSON body, because the fields expect strings."""
 
         @property
         def csrf(self) -> bool:
@@ -121,7 +121,7 @@ class _Form(FlaskForm):
                 field.render_kw = {"id": False}
 
     def expired(self) -> bool:
-        """Tell whether the form was refused because it lacked a fresh token, as after a long pause."""
+        """Return whether the form was refused because it lacked a fresh token, as after a long pause."""
         return self.meta.csrf_field_name in self.errors
 
 
@@ -145,7 +145,7 @@ class ClusterForm(_Form):
         return blocking
 
     def _field(self, path: list[str]) -> Field | None:
-        """Return the field that a finding's path names; what has none is shown above the form."""
+        """Return the field that a finding's path names. A finding without a field is shown above the form."""
         return None
 
     def _require(self, end: EndForm, text: str) -> bool:
@@ -156,13 +156,13 @@ class ClusterForm(_Form):
 
 
 class RevisionForm(ClusterForm):
-    """Makes a revision of the settings; it knows on which one it is based. By itself: a button that does."""
+    """A form that changes the settings and carries its base revision. Used directly, it is a single button."""
 
     base_revision = HiddenField(default="0")
 
 
 class SettingsForm(RevisionForm):
-    """*Network / Cluster settings*: this gateway's column and, once it has joined, the other one's."""
+    """*Network / Cluster settings*: this gateway's column and, once it has joined, the peer's."""
 
     #: The node whose column is the first one.
     node = HiddenField(default="")
@@ -186,12 +186,12 @@ class SettingsForm(RevisionForm):
     preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
     references = TextAreaField(validators=[parsed_by(fields.references)])
 
-    #: This gateway's node id, and the other one's; empty where there is none.
+    #: The node ids of this gateway and its peer; empty if absent.
     own_id = ""
     peer_id = ""
 
     def offer(self, ports: Ports, peer_ports: Ports | None = None, *, own_id: str, peer_id: str = "") -> None:
-        """Say which gateways and ports exist.
+        """Set the choices of gateways and ports.
 
         :param peer_ports: the other gateway's, or None if they are not known now.
         """
@@ -210,7 +210,7 @@ class SettingsForm(RevisionForm):
     def turn_to(self, node_id: str) -> bool:
         """Swap the columns if the page was made by the other gateway; return whether it was.
 
-        That happens where a virtual IP has moved between showing the page and saving it.
+        That happens if a virtual IP moved between showing the page and saving it.
         """
         if self.node.data in ("", node_id):
             return False
@@ -253,7 +253,7 @@ class SettingsForm(RevisionForm):
         return unmatched
 
     def to_settings(self, cluster_id: str, nodes: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-        """Return the settings that the form says. Call it on a valid form only."""
+        """Return the settings from a valid form."""
         columns = [("mine", self.own_id), ("other", self.peer_id)][: 2 if self.peer_id else 1]
         links = []
         for kind, link in zip(LINK_KINDS, self._links(), strict=True):
@@ -321,7 +321,7 @@ class JoinForm(ClusterForm):
     service = FormField(EndForm)
 
     def offer(self, ports: Ports) -> None:
-        """Say which ports this gateway has."""
+        """Set the choices of ports."""
         for kind in LINK_KINDS:
             self[kind].form.port.offer(ports)
 
@@ -378,13 +378,13 @@ class TakeOverForm(_Form):
 
 
 class AsideForm(_Form):
-    """Delete what was put aside."""
+    """Delete an archived copy."""
 
     sure = BooleanField(validators=[InputRequired(_("Tick this if nobody needs it any more."))])
 
 
 class ReapplyForm(_Form):
-    """Make a change of the quarantine again; to overwrite a present row is a decision of its own."""
+    """Reapply a quarantined change. Overwriting an existing row needs its own confirmation."""
 
     row_id = HiddenField()
     node = HiddenField()
@@ -394,7 +394,7 @@ class ReapplyForm(_Form):
 
 
 class LeaveForm(_Form):
-    """Leave the cluster, even if the other gateway cannot be told."""
+    """Leave the cluster; with ``force``, even if the peer is unreachable."""
 
     force = BooleanField()
 
@@ -421,9 +421,9 @@ def form_data(current: Mapping[str, Any], node_id: str, revision: int) -> dict[s
 def match_ports(ports: Ports, peer_ports: Ports, beside: Mapping[str, str]) -> dict[str, str | None]:
     """Return, for each port of this gateway, the other gateway's address on its port of the same name.
 
-    None where it has no such port, no address there, or several of which no single one is in the same subnet.
+    The value is None if the peer lacks the port or an address there, or if the subnet does not single one out.
 
-    :param beside: this gateway's address by port, as it stands in the form; without it any of the port's own counts.
+    :param beside: this gateway's address in the form, by port; the default is the port's current addresses.
     """
     theirs = {port["name"]: port["addresses"] for port in peer_ports}
     found: dict[str, str | None] = {}
@@ -432,8 +432,8 @@ def match_ports(ports: Ports, peer_ports: Ports, beside: Mapping[str, str]) -> d
         own = _readable([beside.get(port["name"], "")]) or _readable(port["addresses"])
         subnets = [fields.interface(address).network for address in own]
         near = [item for item in candidates if fields.interface(item).network in subnets]
-        one = near or candidates
-        found[port["name"]] = one[0] if len(one) == 1 else None
+        best = near or candidates
+        found[port["name"]] = best[0] if len(best) == 1 else None
     return found
 
 

@@ -1,4 +1,4 @@
-"""What every page does: ask the agent, show an error, render."""
+"""Helpers of all pages: calling the agent, rendering, and turning errors into HTTP responses."""
 
 from __future__ import annotations
 
@@ -35,19 +35,18 @@ HTTP_STATUS = {
     "refused": 409,
     "replaced": 409,
 }
-Json = dict[str, Any]
 
 
 def call(verb: str, **arguments: Any) -> dict[str, Any]:
     """Call the agent.
 
-    :raises ClusterError: what it answered.
+    :raises ClusterError: the agent's error.
     """
     return state().call(verb, **arguments)
 
 
 def demand(form: Any) -> None:
-    """Raise unless a form without fields to correct is in order: its token is missing or old."""
+    """Validate a form that has only a button. Raise if its CSRF token is missing or expired."""
     if not form.validate_on_submit():
         raise RequestRefused(
             _("Nothing was done: the page was open for too long, or the request came from elsewhere."),
@@ -56,7 +55,7 @@ def demand(form: Any) -> None:
 
 
 def status_context(status: dict[str, Any]) -> dict[str, Any]:
-    """Return what the parts of a page that show the status need."""
+    """Return the template context of the parts that show the status."""
     return {
         "status": status, "drawing": diagram(status), "drawing_text": describe(status),
         "data": data_words.describe(status), "services": services_words.describe(status),
@@ -70,7 +69,7 @@ def status_context(status: dict[str, Any]) -> dict[str, Any]:
 
 
 def page(template: str, /, **context: Any) -> str:
-    """Return a page."""
+    """Render a template with the context that all pages have."""
     if context.setdefault("status", None):
         context = {**status_context(context["status"]), **context}
     context.setdefault("may", state().allows("administer"))
@@ -79,9 +78,9 @@ def page(template: str, /, **context: Any) -> str:
 
 
 def say_saved(answer: dict[str, Any], paired: bool) -> None:
-    """Flash what became of settings that were proposed.
+    """Flash the result of saving settings.
 
-    :param paired: there is another gateway that is to get them.
+    :param paired: this gateway has a peer.
     """
     if not paired:
         text = _("Saved as revision %(n)s.", n=answer["revision"])
@@ -122,5 +121,5 @@ def json_error(error: ClusterError, code: int | None = None) -> Response:
 
 
 def wants_json() -> bool:
-    """Tell whether the request came from a program rather than from a person's browser."""
+    """Return whether the request came from a program rather than from a person's browser."""
     return request.path.endswith(".json") or request.accept_mimetypes.best == "application/json"
