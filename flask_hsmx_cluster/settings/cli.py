@@ -11,6 +11,7 @@ from ..cli.base import Json, call, command, in_force, print_json, read_password,
 from ..errors import ChecksFailed, Finding
 from ..text import status as words
 from ..translate import gettext as _
+from ..verbs import VERBS
 from . import fields, parsing
 
 
@@ -49,7 +50,7 @@ def list_entries(
                    "virtual_ip.1, "
                    "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
                    "A time may have its unit: 200ms.")
-@click.option("--keep", type=click.Choice(["mine", "theirs"]),
+@click.option("--keep", type=click.Choice(VERBS["resolve_conflict"].arguments["keep"].schema["enum"]),
               help="Where both gateways were changed while apart: keep what was entered on this one, or on the other.")
 def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
     """Show the cluster's settings, change some of them, or choose between two."""
