@@ -20,7 +20,7 @@ from .files.config import Files, Tree, check_together, tree_from
 from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
 
 T = TypeVar("T")
-#: The firmware's version, or how to ask for it.
+#: The firmware's version, or a callable that returns it.
 FirmwareVersion = str | Callable[[], str]
 
 #: Longest path that the kernel takes for a Unix socket, bytes.
@@ -38,7 +38,7 @@ class ConfigVars:
     CONTROL_SOCKET = "HSMX_CLUSTER_CONTROL_SOCKET"
     #: Version of the firmware: a text, or a callable that returns one. Required.
     FIRMWARE_VERSION = "HSMX_CLUSTER_FIRMWARE_VERSION"
-    #: What people call this gateway. Default: the host name.
+    #: Display name of this gateway. Default: the host name.
     NODE_NAME = "HSMX_CLUSTER_NODE_NAME"
     #: TCP port on which both gateways' web apps listen for each other. Default 80.
     HTTP_PORT = "HSMX_CLUSTER_HTTP_PORT"
@@ -50,27 +50,27 @@ class ConfigVars:
     DATABASE_URL = "HSMX_CLUSTER_DATABASE_URL"
     #: Commits wait until both gateways have them, while both follow. Default True; the same on both gateways.
     SYNCHRONOUS = "HSMX_CLUSTER_SYNCHRONOUS"
-    #: Guests' connections move along: ``on``, ``off``, or the path of conntrackd. Default ``on``.
+    #: Sync of guests' connections: ``on``, ``off``, or the path of conntrackd. Default ``on``.
     CONNTRACK = "HSMX_CLUSTER_CONNTRACK"
-    #: What a passive gateway reaches through the active one, as ``HOST:PORT`` to look at. Default: nothing.
+    #: Route the passive gateway's internet access through the active one: a ``HOST:PORT`` to probe. Default: off.
     PASSIVE_INTERNET = "HSMX_CLUSTER_PASSIVE_INTERNET"
-    #: What runs on the active gateway only, or on both: see docs/services.md. A list, or its JSON. Default: nothing.
+    #: Services for the active gateway, or for both: see docs/services.md. A list, or its JSON. Default: none.
     SERVICES = "HSMX_CLUSTER_SERVICES"
     #: Commands that are called at a change of role: see docs/services.md. A list, or its JSON. Default: none.
     HOOKS = "HSMX_CLUSTER_HOOKS"
     #: Checks of portal, DHCP, DNS and uplink: see docs/guests.md. A list, or its JSON. Default: none.
     GUEST_CHECKS = "HSMX_CLUSTER_GUEST_CHECKS"
-    #: Where the pages are. Default ``/network/cluster``. The same on both gateways.
+    #: URL prefix of the pages. Default ``/network/cluster``. The same on both gateways.
     URL_PREFIX = "HSMX_CLUSTER_URL_PREFIX"
     #: The host's template that the pages extend. Default: the extension's own.
     BASE_TEMPLATE = "HSMX_CLUSTER_BASE_TEMPLATE"
-    #: Where an operator gives a port its address. Default: no link.
+    #: URL of the host's page for interface addresses. Default: no link.
     NETWORK_SETTINGS_URL = "HSMX_CLUSTER_NETWORK_SETTINGS_URL"
-    #: Where an operator edits the host's firewall. Default: no link.
+    #: URL of the host's firewall page. Default: no link.
     FIREWALL_URL = "HSMX_CLUSTER_FIREWALL_URL"
     #: The program that dials PPPoE connections. Default ``/usr/sbin/pppd``.
     PPPD = "HSMX_CLUSTER_PPPD"
-    #: Who sets own addresses of the section *Network interface*: ``agent``, or ``host``. Default ``agent``.
+    #: Whether ``agent`` or ``host`` sets the own addresses of the section *Network interface*. Default ``agent``.
     OWN_ADDRESSES = "HSMX_CLUSTER_OWN_ADDRESSES"
     #: Interfaces whose own addresses, in the host's tables, belong to one machine: ``wan`` or ``lan``. Default ``wan``.
     LOCAL_INTERFACES = "HSMX_CLUSTER_LOCAL_INTERFACES"
@@ -78,9 +78,9 @@ class ConfigVars:
     METRICS_TOKEN = "HSMX_CLUSTER_METRICS_TOKEN"
     #: Whether ``/health`` and ``/role`` answer anybody. Default False: whoever may view the pages.
     PUBLIC_HEALTH = "HSMX_CLUSTER_PUBLIC_HEALTH"
-    #: Packet rules of the agent's own: ``off``, or ``table``: see docs/firewall.md. Default ``off``.
+    #: The agent's own nftables table: ``off``, or ``table``: see docs/firewall.md. Default ``off``.
     FIREWALL = "HSMX_CLUSTER_FIREWALL"
-    #: Directories that both gateways have: see docs/files.md. A list, or its JSON. Default: none.
+    #: Replicated directories: see docs/files.md. A list, or its JSON. Default: none.
     FILES = "HSMX_CLUSTER_FILES"
     #: Seconds between two full passes over them. Default 60.
     FILES_EVERY = "HSMX_CLUSTER_FILES_EVERY"
@@ -90,18 +90,18 @@ class ConfigVars:
     SSH_HOST_KEY = "HSMX_CLUSTER_SSH_HOST_KEY"
     #: TCP port of both gateways' rsync daemons, where one has a firmware before 5.2.03. Default 873.
     RSYNC_PORT = "HSMX_CLUSTER_RSYNC_PORT"
-    #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none is.
+    #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none.
     HTTPS = "HSMX_CLUSTER_HTTPS"
     #: A third party that is asked where the two gateways do not hear each other: see docs/arbiter.md. One or more of
     #: ``https://ADDRESS:PORT``, a list or a text with spaces between. Default: none.
     ARBITER = "HSMX_CLUSTER_ARBITER"
-    #: File with the certificate authority that vouches for it, PEM.
+    #: The arbiter's CA certificate, a PEM file.
     ARBITER_CA = "HSMX_CLUSTER_ARBITER_CA"
-    #: File with the certificate by which it knows this gateway, PEM.
+    #: This gateway's client certificate for the arbiter, a PEM file.
     ARBITER_CERTIFICATE = "HSMX_CLUSTER_ARBITER_CERTIFICATE"
-    #: File with the key to it, PEM.
+    #: The key of that certificate, a PEM file.
     ARBITER_KEY = "HSMX_CLUSTER_ARBITER_KEY"
-    #: Rather no gateway serves than two. Default False; the same on both gateways.
+    #: Prefer an outage to split-brain. Default False; the same on both gateways.
     ARBITER_REQUIRED = "HSMX_CLUSTER_ARBITER_REQUIRED"
     #: Log level of the agent: DEBUG, INFO, WARNING or ERROR. Default INFO.
     LOG_LEVEL = "HSMX_CLUSTER_LOG_LEVEL"
@@ -151,7 +151,7 @@ class Config:
         """Return the checked configuration.
 
         :param values: the app's ``config``.
-        :param firmware_version: beats the key if given.
+        :param firmware_version: overrides the key if given.
         :param register_blueprint: whether the extension registers its blueprint itself.
         :raises ConfigError: names the key at fault.
         """
@@ -283,7 +283,7 @@ def _yes_or_no(values: Mapping[str, Any], key: str, default: bool) -> bool:
 
 
 def _conntrack(values: Mapping[str, Any]) -> str:
-    """Return the program, without a path if it is to be looked for; empty: none."""
+    """Return conntrackd's path, or its bare name if it is to be searched for; empty if disabled."""
     key = ConfigVars.CONNTRACK
     value = values.get(key)
     if value in (None, "", True, "on"):
@@ -404,9 +404,9 @@ def _stated(
         stated = None
     if not isinstance(stated, list | tuple):
         raise _refuse(key, f"must be a list, not {given!r:.60}.", f"See {see}.")
-    for one in stated:
+    for entry in stated:
         try:
-            yield read(one)
+            yield read(entry)
         except ConfigError as error:
             raise _refuse(key, f"cannot be used: {error.message}", error.remedy) from None
 

@@ -1,11 +1,11 @@
-"""The control socket's client side: how the web app and the CLI talk to this gateway's agent.
+"""The client of the control socket, through which the web app and the CLI call this gateway's agent.
 
 One request and one answer per connection, each a line of JSON of at most :data:`MAX_LINE` bytes::
 
     {"verb": "failover", "arguments": {}}
     {"ok": true, "result": {...}}      or      {"ok": false, "error": {"code", "message", "remedy", ...}}
 
-The agent validates everything again: this module is a courtesy to callers, not a guard.
+The agent validates every request; the client does not.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ __all__ = [
 
 #: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
-#: Findings of an error that are taken over, and characters of a text in it.
+#: Most findings kept of a received error, and most characters of each text.
 MAX_FINDINGS, MAX_WORDS = 200, 2000
 
 _ERRORS: dict[str, type[ClusterError]] = {
@@ -62,7 +62,7 @@ class ControlClient:
 
         :raises AgentUnavailable: no agent listens, or it did not answer in time.
         :raises NotAllowed: this process may not reach the agent.
-        :raises ClusterError: what the agent answered.
+        :raises ClusterError: the agent answered with an error.
         """
         timeout_s = VERBS[verb].timeout_s
         request = json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n"
@@ -109,14 +109,14 @@ def _result(answer: bytes) -> dict[str, Any]:
 
 
 def read_json(data: bytes) -> Any:
-    """Return what JSON from outside says, if it can be written, stored and shown again as well.
+    """Parse untrusted JSON, accepting only values that can be serialised, stored and shown again.
 
-    :raises ValueError: it is none, is nested too deeply, or holds half a character or a number that is none.
+    :raises ValueError: it is invalid, nested too deeply, or holds a lone surrogate, NaN or infinity.
     """
     text = data.decode()
     try:
         found = json.loads(text, parse_constant=_number, parse_float=_number)
-        if "\\u" in text:  # how halves of characters get in
+        if "\\u" in text:  # lone surrogates can only arrive as escapes
             json.dumps(found, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
@@ -134,7 +134,7 @@ def result_from_dict(data: Any) -> dict[str, Any]:
     """Return the result that an answer carries; the control socket and the peers' messages have the same form.
 
     :raises ClusterError: the error that it carries instead.
-    :raises ValueError: it is no answer.
+    :raises ValueError: the answer is malformed.
     """
     try:
         if data["ok"]:
@@ -152,7 +152,7 @@ def error_from_dict(error: dict[str, Any]) -> ClusterError:
     """Return the typed error for its dict form (see :meth:`ClusterError.as_dict`)."""
     message, remedy = _words(error.get("message", "refused")), _words(error.get("remedy", ""))
     if error.get("code") == ChecksFailed.code:
-        return ChecksFailed([_finding(one) for one in error.get("findings", [])[:MAX_FINDINGS]], message)
+        return ChecksFailed([_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
     if error.get("code") == DataConflict.code:
         rows = {name: _values(error.get(name)) for name in ("wanted", "present", "base")}
         kind, seen = str(error.get("kind", "")), str(error.get("seen", ""))
@@ -161,7 +161,7 @@ def error_from_dict(error: dict[str, Any]) -> ClusterError:
 
 
 def _finding(data: dict[str, Any]) -> Finding:
-    """Return a finding, whatever stands in it: it may be the other gateway's."""
+    """Return a finding from untrusted data: it may come from the peer."""
     key, text, remedy, field = (_words(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
     return Finding(key, text, remedy, field, data.get("blocking") is not False)
 

@@ -1,7 +1,7 @@
-"""Who answers to ``flask cluster``: this extension, or a host's own command of that name.
+"""Dispatches ``flask cluster`` to this extension, or to a host's own command of that name.
 
 Flask imports this module for every command of every app in the environment, so it imports next to nothing. It is an
-entry point all the same: only that is asked when the app cannot be loaded, and can say why in a sentence.
+entry point because only entry points run when the app cannot be loaded, and can then explain the failure.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _ours() -> click.Group:
 
 
 class _Both(click.Command):
-    """Hands the whole command line to one of the two, so that the host's group keeps its options and its callback."""
+    """Passes the whole command line to one of the two, so that the host's group keeps its options and callback."""
 
     def __init__(self, hosts: click.Command) -> None:
         super().__init__(NAME, help=HELP)
@@ -71,7 +71,7 @@ def _chosen(context: click.Context) -> click.Command:
     try:
         app = info.load_app()
     except Exception as error:
-        # Help needs no app. A command that does is told the same, without the host's code being run twice.
+        # Help needs no app. Other commands get the same error, without running the host's code twice.
         def fail(cause: Exception = error) -> NoReturn:
             raise cause
 

@@ -1,4 +1,4 @@
-"""The extension object: joins a Flask app to this gateway's agent."""
+"""The Flask extension: connects an app to this gateway's agent."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from .verbs import VERBS
 if TYPE_CHECKING:
     from .agent.config import AgentConfig
 
-#: What somebody wants to do: look at the cluster, or change it.
+#: The permission that a request needs.
 Action = Literal["view", "administer"]
 #: The host's decision whether the present user may. Only ``True`` lets somebody in.
 Permission = Callable[[Action], bool]
@@ -41,19 +41,19 @@ log = logging.getLogger(__name__)
 _EXTENSION = "hsmx_cluster"
 #: Returns the rules of the host's own firewall.
 FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
-#: Events that are asked for at once.
+#: Events fetched per request.
 EVENTS_AT_ONCE = 100
 
 
 @dataclass(frozen=True)
 class _State:
-    """What the extension keeps for one app.
+    """The extension's state for one app.
 
     :param database: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None.
     :param metadata: the host's tables, if it has given them itself.
-    :param declarations: what the host has declared by :meth:`HSMXCluster.scope`, by table.
-    :param firewall_rules: what returns the rules of the host's own firewall: none or one.
-    :param hooks: what the host has registered by :meth:`HSMXCluster.hook` and :meth:`HSMXCluster.health_check`.
+    :param declarations: the declarations made with :meth:`HSMXCluster.scope`, by table.
+    :param firewall_rules: the function that returns the host's firewall rules; at most one.
+    :param hooks: the registrations made with :meth:`HSMXCluster.hook` and :meth:`HSMXCluster.health_check`.
     """
 
     config: Config
@@ -67,7 +67,7 @@ class _State:
     firewall_rules: Sequence[FirewallRules]
 
     def allows(self, action: Action) -> bool:
-        """Tell whether the present user may do this. Anything but a plain ``True`` of the host means no."""
+        """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
         return self.permission is None or self.permission(action) is True
 
     def database_url(self) -> str | None:
@@ -83,7 +83,7 @@ class _State:
         return self.models().shared
 
     def declared(self) -> Declared:
-        """Return what is shared, as it is declared at this moment.
+        """Return the replication scope as currently declared.
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
@@ -98,7 +98,7 @@ class _State:
         return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Call the agent, and tell the host's listeners what was done."""
+        """Call the agent, then send the verb's signal."""
         result = self.client.call(verb, **arguments)
         if VERBS[verb].signal:
             signal_name, *names = VERBS[verb].signal
@@ -107,12 +107,12 @@ class _State:
             known = {**arguments, **result}
             try:
                 signal.send(app, **{name: known.get(name) for name in names})
-            except Exception:  # the work is done, and its result, such as a pairing code, must reach who asked
+            except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 
     def send_events(self, after: int | None) -> int:
-        """Send the signals of the events after one; see :meth:`HSMXCluster.send_events`."""
+        """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
         if after is None:
             newest = self.client.call("events", limit=1)["events"]
             return int(newest[0]["id"]) if newest else 0
@@ -130,7 +130,7 @@ class _State:
 
 
 class HSMXCluster:
-    """Give a Flask-based gateway a second, standing-by gateway.
+    """Make a Flask-based gateway part of an active/passive cluster.
 
     One object may serve several apps; per-app state is kept in ``app.extensions``.
 
@@ -139,7 +139,7 @@ class HSMXCluster:
         agent learns its URL from it; the web app does not use it.
     :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns
         True if the present user may. It may also ``abort()``, for example with a redirect to a login page.
-    :param allow_unprotected: state in so many words that anybody who reaches the pages may use them.
+    :param allow_unprotected: explicitly allow anybody who reaches the pages to use them.
     :param firmware_version: text or callable; instead of the key ``HSMX_CLUSTER_FIRMWARE_VERSION``.
     :param register_blueprint: False if the host registers :attr:`blueprint` itself, under its own prefix.
     :param metadata: SQLAlchemy's description of the host's tables; that of a Flask-SQLAlchemy ``db`` is found.
@@ -177,9 +177,9 @@ class HSMXCluster:
     def init_app(
         self, app: Flask, db: Any = None, *, permission: Permission | None = None, metadata: MetaData | None = None
     ) -> None:
-        """Set up an app. ``db``, ``permission`` and ``metadata`` beat those given to the constructor.
+        """Set up an app. ``db``, ``permission`` and ``metadata`` override those given to the constructor.
 
-        :raises ConfigError: a configuration key is wrong, or nobody was said to guard the pages.
+        :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
         from .web import read_only
 
@@ -223,15 +223,15 @@ class HSMXCluster:
     def hook(
         self, step: Step, *, order: int = 0, limit_s: float = 1.0, name: str = ""
     ) -> Callable[[HookFunction], HookFunction]:
-        """Let a function be called at each change of role; a decorator.
+        """Decorator: call a function at each change of role.
 
         It is called in a process of its own, in an app context, with a :class:`.RoleChange`. Addresses wait for
         ``before_active``, and a hand-over for ``before_passive``: a second at most.
 
         :param step: ``before_active``, ``after_active``, ``before_passive`` or ``after_passive``.
         :param order: lower ones are called first.
-        :param limit_s: it is ended after this time, s.
-        :param name: what people call it; the function's name if empty.
+        :param limit_s: it is killed after this time, s.
+        :param name: its display name; the function's name if empty.
         :raises ConfigError: step, limit or name cannot be used.
         """
 
@@ -246,23 +246,23 @@ class HSMXCluster:
         self, name: str, check: CheckFunction | Sequence[str], *, every_s: float = 5.0, limit_s: float = 2.0,
         moves_role: bool = False,
     ) -> None:  # fmt: skip
-        """Have this gateway's health looked at now and then, whatever its role.
+        """Register a periodic health check, which runs in either role.
 
         :param check: a function, which fails by returning False or raising; or a command, which ends with 0 if all is
             well.
-        :param every_s: from the end of one to the next, s.
-        :param limit_s: it is ended after this time, s, and has failed.
+        :param every_s: the pause between two runs, s.
+        :param limit_s: it is killed after this time, s, and counts as failed.
         :param moves_role: a gateway where it fails hands over to one where it does not. Only for what an active and a
             passive gateway would find alike: a disk, a card; not what only the active one can do.
-        :raises ConfigError: it cannot work.
+        :raises ConfigError: an argument is invalid.
         """
         function, command = (check, ()) if callable(check) else (None, tuple(check))
         number = -1 if command else len(self._hooks)
         self._hooks.append(Registered(function, Check(name, every_s, limit_s, moves_role, command, number)))
 
     def firewall_rules(self, function: FirewallRules) -> FirewallRules:
-        """Let a function return the rules of the host's own firewall, to be checked with those of the kernel; a
-        decorator. It is called in an app context whenever somebody looks.
+        """Decorator: register a function that returns the host's firewall rules, to be checked with the kernel's.
+        It is called in an app context at each check.
 
         Each rule that lets somebody in is a mapping: ``protocol`` (``tcp`` or ``udp``), ``port``, ``source`` (an
         address, a network, or empty: anybody), ``note``, and ``for_others`` (True: it is meant for guests or
@@ -272,7 +272,7 @@ class HSMXCluster:
         return function
 
     def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
-        """Return the rules that let the other gateway in, and what lets in more; see docs/firewall.md.
+        """Return the rules that the peer needs, and findings about rules that allow more; see docs/firewall.md.
 
         :param peers: its addresses; none: those of the settings in force.
         :raises AgentUnavailable: the agent does not run.
@@ -287,15 +287,15 @@ class HSMXCluster:
         return state().call("status")
 
     def send_events(self, after: int | None = None) -> int:
-        """Send the host's signals for what the agent has recorded since; see :mod:`.signals`.
+        """Send the signals for the agent's new events; see :mod:`.signals`.
 
-        :param after: what the last call returned; None sends nothing, and says where to begin.
+        :param after: the result of the last call; None sends nothing and returns the newest event's id.
         :raises AgentUnavailable: the agent does not run.
         """
         return state().send_events(after)
 
     def refused_write(self, error: BaseException) -> Response | None:
-        """Return the page that says that this gateway stands by, for the host's own handler of database errors.
+        """Return the page for a write refused on a passive gateway, for the host's handler of database errors.
 
         :param error: SQLAlchemy's, or the driver's; None is returned if it is not a write refused for that reason.
         """
@@ -304,7 +304,7 @@ class HSMXCluster:
         return read_only.refused_write(error)
 
     def agent_config(self) -> AgentConfig:
-        """Return what ``flask cluster agent`` hands to the agent of the current app."""
+        """Return the configuration that ``flask cluster agent`` passes to the agent."""
         return agent_config()
 
 
@@ -324,17 +324,17 @@ def state() -> _State:
 
 
 def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
-    """Return what the agent says of the firewall, with the findings about the host's own rules first.
+    """Return the agent's firewall report, with the findings about the host's own rules first.
 
-    :raises ConfigError: the host's function fails, or returns what is no rule.
+    :raises ConfigError: the host's function fails, or returns an invalid rule.
     """
     found = state()
-    told = found.call("firewall", peers=list(peers))
-    services = [Service(Use(one["use"]), one["protocol"], one["port"]) for one in told["services"]]
-    sources = {one["source"]: Peer(ip_address(one["source"])) for one in told["rules"]}
+    report = found.call("firewall", peers=list(peers))
+    services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
+    sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
     findings = [finding.as_dict() for function in found.firewall_rules
                 for finding in check(stated(_host_rules(function)), services, list(sources.values()))]
-    return {**told, "findings": [*findings, *told["findings"]]}
+    return {**report, "findings": [*findings, *report["findings"]]}
 
 
 def _host_rules(function: FirewallRules) -> list[Any]:
@@ -383,13 +383,13 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
 
 def _services(found: _State, hook_runner: Sequence[str]) -> str:
-    """Return what follows the role, as JSON; empty if nothing does."""
-    registered = [one.stated for one in found.hooks]
-    if not hook_runner and any(one.number >= 0 for one in registered):
+    """Return services, hooks and checks as JSON; empty if there are none."""
+    registered = [entry.stated for entry in found.hooks]
+    if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
-        registered = [one for one in registered if one.number < 0]
-    hooks = [one for one in registered if isinstance(one, Hook)]
-    checks = [one for one in registered if isinstance(one, Check)]
+        registered = [entry for entry in registered if entry.number < 0]
+    hooks = [entry for entry in registered if isinstance(entry, Hook)]
+    checks = [entry for entry in registered if isinstance(entry, Check)]
     config = found.config
     stated = ServicesConfig(
         config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
@@ -398,7 +398,7 @@ def _services(found: _State, hook_runner: Sequence[str]) -> str:
 
 
 def _scope(found: _State) -> str:
-    """Return what is shared, as JSON; empty where nothing can be replicated."""
+    """Return the replication scope as JSON; empty if nothing can be replicated."""
     known = found.tables() is not None or found.declarations
     return found.declared().scope.to_json() if known and is_postgresql(found.database_url()) else ""
 
@@ -407,7 +407,7 @@ def _path_of(view: str) -> str:
     """Return the URL path of a peer endpoint, wherever the host has put the blueprint."""
     for endpoint, function in current_app.view_functions.items():
         if getattr(function, "hsmx_relay", None) == view:
-            # Not url_for, which needs a request: to that TRUSTED_HOSTS and the host's own hooks may object.
+            # url_for needs a request, which TRUSTED_HOSTS or the host's hooks might reject.
             urls = current_app.url_map.bind("localhost", current_app.config["APPLICATION_ROOT"])
             values: dict[str, Any] = {}
             if any(rule.arguments for rule in current_app.url_map.iter_rules(endpoint)):

@@ -1,4 +1,4 @@
-"""Hooks of the host's that are callables: how they are registered, and the process that calls them."""
+"""The host's Python hooks and health checks: their registration, and the process that calls them."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from flask import Flask
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
-#: While calls are under way, their end is looked for this often, s.
+#: Polling interval for finished calls, s.
 REAP_EVERY_S = 0.02
-#: A process that outlives its limit is killed so much later, s.
+#: Grace period after the time limit before a process is killed, s.
 KILLED_AFTER_S = 0.1
 
 Step = Literal["before_active", "after_active", "before_passive", "after_passive"]
@@ -29,12 +29,12 @@ Step = Literal["before_active", "after_active", "before_passive", "after_passive
 
 @dataclass(frozen=True)
 class RoleChange:
-    """What a hook is told.
+    """The argument of a hook.
 
     :param step: when it is called.
     :param role: the gateway's role once the change is complete.
     :param reason: why the role changes, in words.
-    :param term: number of the reign that begins or ends.
+    :param term: number of the term that begins or ends.
     """
 
     step: Step
@@ -56,14 +56,14 @@ class Registered:
 
 
 class HookRunner:
-    """Calls callables in processes of their own, each ended by the kernel at its limit.
+    """Runs each callable in a forked process, which the kernel ends at its time limit.
 
-    :param connection: where the calls come from, a message each; its end is the end of this process.
+    :param connection: delivers one message per call; the runner exits when it closes.
     """
 
     def __init__(self, app: Flask, registered: Sequence[Registered], connection: socket.socket) -> None:
         self._app, self._registered, self._connection = app, registered, connection
-        self._under_way: dict[int, tuple[int, float]] = {}  # by process: the call, and when it must be over (s)
+        self._under_way: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
 
     def serve(self) -> None:
         """Serve until the connection is closed. The first message says that the app is loaded."""
@@ -80,7 +80,7 @@ class HookRunner:
             if process == 0:
                 try:
                     self._call(message)
-                finally:  # whatever the callable did to this process, it is no other runner
+                finally:  # the child must never return into this loop
                     os._exit(1)
             self._under_way[process] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
         for process in self._under_way:
@@ -94,9 +94,9 @@ class HookRunner:
         error = ""
         try:
             with self._app.app_context():
-                function, told = self._registered[message["number"]].function, message["told"]
+                function, change = self._registered[message["number"]].function, message["told"]
                 assert function is not None
-                if (function() if told is None else function(RoleChange(**told))) is False:
+                if (function() if change is None else function(RoleChange(**change))) is False:
                     error = "it says no"
         except BaseException as problem:
             log.exception("A function failed")
@@ -105,9 +105,9 @@ class HookRunner:
         os._exit(0)
 
     def _reap(self) -> None:
-        """Answer for those that have ended without a word."""
+        """Reap children, and answer for those that exited without an answer."""
         for process, (number, until) in list(self._under_way.items()):
-            if late := time.monotonic() > until:  # it has switched its alarm off
+            if late := time.monotonic() > until:  # the callable has disabled SIGALRM
                 os.kill(process, signal.SIGKILL)
             ended, status = os.waitpid(process, os.WNOHANG)
             if ended:
@@ -115,7 +115,7 @@ class HookRunner:
                 code = os.waitstatus_to_exitcode(status)
                 if late or code == -signal.SIGALRM:
                     with contextlib.suppress(ProcessLookupError):
-                        os.killpg(process, signal.SIGKILL)  # and what it has begun
+                        os.killpg(process, signal.SIGKILL)  # its children too
                     self._answer(number, "it was not done within its limit, and was ended")
                 elif code:
                     self._answer(number, f"its process ended with status {code}")

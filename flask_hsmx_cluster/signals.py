@@ -1,7 +1,7 @@
 """Signals for the host, sent with the Flask app as sender.
 
-What an operator asked for is signalled, once it is done, by the process in which it was asked (a web worker or the
-CLI). What happens by itself is in the agent's events; ``flask cluster watch``, or
+An operator's action is signalled after it succeeds, by the process that requested it (a web worker or the
+CLI). Automatic changes are recorded as the agent's events; ``flask cluster watch``, or
 :meth:`.HSMXCluster.send_events` called by the host, sends a signal for each.
 """
 
@@ -26,22 +26,22 @@ joined = _signals.signal("joined")
 #: This gateway has left its cluster. Keyword: ``peer_informed`` (bool).
 left = _signals.signal("left")
 
-#: The dead other gateway is forgotten. Keyword: ``replaced`` (its name).
+#: The dead peer was removed from the cluster. Keyword: ``replaced`` (its name).
 replaced = _signals.signal("replaced")
 
-#: A change of the quarantine was made again on the active gateway. Keywords: ``row_id``, ``node`` (id: where it lies).
+#: A quarantined change was reapplied on the active gateway. Keywords: ``row_id``, ``node`` (id of its gateway).
 quarantine_reapplied = _signals.signal("quarantine-reapplied")
 
-#: Changes of the quarantine were discarded. Keywords: ``discarded`` (how many), ``node`` (where they lie).
+#: Quarantined changes were discarded. Keywords: ``discarded`` (how many), ``node`` (id of their gateway).
 quarantine_discarded = _signals.signal("quarantine-discarded")
 
-#: A request's write was refused because this gateway stands by. Keyword: ``active`` (URLs of the active one).
+#: A request's write was refused because this gateway is passive. Keyword: ``active`` (URLs of the active one).
 write_refused = _signals.signal("write-refused")
 
-# What happens by itself. Each has the keywords of an event: ``kind``, ``severity``, ``text``, ``evidence`` (list),
+# Signals for the agent's events. Each has the keywords ``kind``, ``severity``, ``text``, ``evidence`` (list),
 # ``at`` (ISO), ``node`` (name of the gateway that recorded it), ``id`` (int).
 
-#: Any event; the ones below are sent besides.
+#: Any event; the specific signals below are sent in addition.
 event_recorded = _signals.signal("event-recorded")
 
 #: This gateway became active, or passive.
@@ -52,7 +52,7 @@ became_passive = _signals.signal("became-passive")
 data_degraded = _signals.signal("data-degraded")
 data_synchronous = _signals.signal("data-synchronous")
 
-#: This gateway serves although its data may be older than the other one's.
+#: This gateway serves although its data may be older than the peer's.
 data_stale = _signals.signal("data-stale")
 
 #: The first copy has begun, or is complete.
@@ -62,7 +62,7 @@ copy_done = _signals.signal("copy-done")
 #: This gateway has caught up after an absence; ``evidence`` has the figures.
 rejoined = _signals.signal("rejoined")
 
-#: Something that this gateway wrote went to quarantine.
+#: Unreplicated writes of this gateway were quarantined.
 quarantined = _signals.signal("quarantined")
 
 #: The data of both gateways was compared: it is the same, or differs.
@@ -72,7 +72,7 @@ verify_differs = _signals.signal("verify-differs")
 #: This gateway's own addresses were changed in the section *Network interface*; ``evidence`` names them by port.
 own_addresses_changed = _signals.signal("own-addresses-changed")
 
-#: By kind of event: the signal of its own.
+#: The specific signal for each kind of event.
 BY_KIND = {
     "active": became_active,
     "passive": became_passive,

@@ -1,7 +1,7 @@
-"""The control socket: who may ask this gateway's agent, and in which form.
+"""The server of the control socket: authenticates callers, validates requests and limits their rate.
 
-Every caller is known by the kernel's word (``SO_PEERCRED``), every argument is checked against the verb's table,
-every size and number has a bound. There is no way for raw SQL, paths or commands.
+The kernel identifies each caller (``SO_PEERCRED``). Arguments are checked against :mod:`..verbs`.
+Every size and number has a bound. No verb accepts raw SQL, paths or commands.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ from .recovery_mode import RecoveryAPI
 
 log = logging.getLogger(__name__)
 
-#: A caller has this long to send its line, s, and to take the answer.
+#: Time for a caller to send its request, s.
 READ_TIMEOUT_S = 2.0
-#: A line that is there within this time, s, counts as sent in one go.
+#: A caller whose request takes longer than this to arrive counts as slow, s.
 PROMPT_S = 0.02
-#: Callers of one user id whose line is still missing after that; the others of that user are refused at once.
+#: Slow callers per user id; further slow callers of that user are refused at once.
 MAX_SLOW = 4
 WRITE_TIMEOUT_S = 5.0
 DRAIN_TIMEOUT_S = 0.5
-#: Callers that may wait for a place.
+#: The listen backlog.
 MAX_WAITING = 64
-#: Requests at the same time.
+#: Concurrent requests.
 MAX_CONCURRENT = 12
-#: Of these, relayed messages of the network: a flood of them must leave room for the operator.
+#: Of these, relayed messages from the network: a flood must not lock out the operator.
 MAX_RELAYED = 4
-#: ... and what may wait long for the other gateway or for a database: fewer than it lets be relayed to it.
+#: Of these, requests that may wait long for the peer or a database: fewer than the peer's MAX_RELAYED.
 MAX_PATIENT = 3
-#: Token bucket of each user id, and two more for what it relays: requests a second, and how many at once.
+#: Token bucket per user id and source: requests per second, and burst size.
 RATE_PER_S = 50.0
 BURST = 100.0
 _MODE = 0o660
@@ -58,8 +58,8 @@ class ControlServer:
     """Listens on the control socket, one thread per request.
 
     :param service: carries out the verbs.
-    :param is_peer_address: whether the other gateway's messages may come from an address.
-    :param clock: by which each caller's rate is measured, s.
+    :param is_peer_address: whether an address is one of the peer's.
+    :param clock: the time source for rate limits, s.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class ControlServer:
         self._thread = threading.Thread(target=self._accept, name="control socket", daemon=True)
 
     def start(self) -> None:
-        """Create the socket and answer from now on.
+        """Create the socket and start serving.
 
         :raises ConfigError: it cannot be created, or another agent answers there.
         """
@@ -107,7 +107,7 @@ class ControlServer:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop to listen. Requests under way end by themselves."""
+        """Stop listening. Requests in progress run to their end."""
         if self._listener is None:
             return
         self._stopping.set()
@@ -124,13 +124,13 @@ class ControlServer:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
                 probe.connect(str(self._path))
         except OSError:
-            return  # nobody is there; what an agent that died has left is replaced
+            return  # no agent listens; a stale socket is replaced
         raise ConfigError(f"Another agent answers on {self._path}.", "Only one agent may run on a gateway.")
 
     def _accept(self) -> None:
         listener = self._listener
         while listener is not None and not self._stopping.is_set():
-            # Who finds no place waits in the kernel's queue: it is bounded too.
+            # Further callers wait in the listen backlog, which is bounded too.
             if not self._places.acquire(timeout=0.2):
                 continue
             try:
@@ -150,14 +150,14 @@ class ControlServer:
                 _send(connection, answer)
                 _drain(connection)
         except LoopEnded:
-            pass  # no answer, as if it had ended already: so a caller of version 0.1 waits for the next agent, too
+            pass  # no answer, as if the agent had exited: callers of version 0.1 then wait for the next agent, too
         except OSError as error:
             log.debug("A caller of the control socket has gone: %s", error)
         finally:
             self._places.release()
 
     def _answer(self, connection: socket.socket) -> dict[str, Any]:
-        """Return the answer to the connection's one request; never raises but for a lost connection."""
+        """Return the answer to the connection's request. Raises only if the connection or the heartbeat loop ends."""
         try:
             uid = _uid_of(connection)
             if uid not in self._allowed:
@@ -200,8 +200,8 @@ class ControlServer:
 
 
 class _Source(Enum):
-    """From whom a request comes. Each has a rate of its own: who floods the public endpoints must lock out neither the
-    operator nor the other gateway."""
+    """The origin of a request. Each has its own rate limit, so that a flood on the public endpoints locks out neither
+    the operator nor the peer."""
 
     OPERATOR = auto()
     PEER = auto()
@@ -228,9 +228,9 @@ class _Bucket:
 
 
 def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
-    """Return verb and arguments of a request, checked.
+    """Return the validated verb and arguments of a request.
 
-    :raises RequestRefused: it is malformed, or not what the verb takes.
+    :raises RequestRefused: it is malformed, or its arguments do not fit the verb.
     """
     try:
         data = read_json(line)
@@ -254,7 +254,7 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
 def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
     """Return the caller's line.
 
-    :param slow: the places of those of this user who keep us waiting.
+    :param slow: limits this user's slow callers.
     :raises RequestRefused: it is too long, cut off, or late.
     """
     line = bytearray()
@@ -272,7 +272,7 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
 
 
 def _read_on(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
-    """Read on; False if the end of the line has not come within that time."""
+    """Continue reading; return False if the line is incomplete at the timeout."""
     deadline = time.monotonic() + timeout_s
     while not line.endswith(b"\n"):
         left_s = deadline - time.monotonic()
@@ -308,7 +308,7 @@ def _send(connection: socket.socket, answer: dict[str, Any]) -> None:
 
 
 def _drain(connection: socket.socket) -> None:
-    """Read on for a moment what was not read: closing before would take the answer away from its reader."""
+    """Discard unread input briefly: closing with unread data resets the connection, and the caller loses the answer."""
     connection.shutdown(socket.SHUT_WR)
     deadline = time.monotonic() + DRAIN_TIMEOUT_S
     while (left_s := deadline - time.monotonic()) > 0:

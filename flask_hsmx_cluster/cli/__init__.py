@@ -1,4 +1,4 @@
-"""``flask cluster ...``: everything that the pages can do, for scripts and for a shell at night.
+"""``flask cluster ...``: everything that the pages can do, on the command line.
 
 Each command prints text, or with ``--json`` the agent's answer as it is. An error is a sentence and its remedy on
 the error output, or with ``--json`` also ``{"error": {...}}`` on the output; the exit code is then 1.

@@ -1,4 +1,4 @@
-"""``flask cluster agent`` and ``flask cluster hooks``: the commands that become processes."""
+"""``flask cluster agent`` and ``flask cluster hooks``: the commands that run long-lived processes."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ from .base import Command, Time, call, cluster, command, print_json, say
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
-#: By itself the C library keeps a heap for each thread, and what was freed at its end: 1 MB in the agent.
+#: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
 MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
-#: Whether the new agent answers is looked at this often, s; it takes a few seconds for its first word.
-LOOK_EVERY_S, FIRST_WORD_S = 0.1, 5.0
+#: Polling interval for the new agent, and the extra time allowed for its first answer, s.
+LOOK_EVERY_S, FIRST_ANSWER_S = 0.1, 5.0
 
 
 @cluster.group("agent", invoke_without_command=True)
@@ -58,7 +58,7 @@ def _restart(within_s: int | None, as_json: bool) -> None:
             node = None
         if node is not None and node["agent_up_s"] < took_s:
             break
-        if took_s > within_s + FIRST_WORD_S:
+        if took_s > within_s + FIRST_ANSWER_S:
             raise AgentUnavailable(
                 f"The agent has ended, and did not come back within {within_s:.0f} s.",
                 "It is the service manager's to start it again: see `systemctl status hsmx-cluster-agent`. "
@@ -74,7 +74,7 @@ command(_restart, _agent)
 
 
 def hook_runner() -> tuple[str, ...]:
-    """Return the command that loads this same app to call its hooks: this process's own, with another last word."""
+    """Return the hook runner's command: this process's command line with ``hooks`` in place of ``agent``."""
     *before, last = sys.orig_argv
     return (*before, "hooks") if last == "agent" else ()
 
@@ -105,7 +105,7 @@ def run_agent() -> NoReturn:
     with os.fdopen(descriptor, "wb", closefd=False) as file:
         file.write(text)
     os.lseek(descriptor, 0, os.SEEK_SET)
-    # What the app ignores or blocks would stay so: the agent could not be stopped, nor see its children end.
+    # Ignored and blocked signals survive exec: the agent could neither be stopped nor see its children exit.
     for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python itself ignores these
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
@@ -128,9 +128,6 @@ def _repair(yes: bool, as_json: bool) -> None:
 
 
 command(_repair, _agent)
-
-
-# ``flask cluster hooks``: the process that has the app and calls its hooks; started by the agent.
 
 
 @cluster.command("hooks", cls=Command, hidden=True)

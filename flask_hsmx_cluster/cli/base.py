@@ -1,4 +1,4 @@
-"""What all commands share: their group, ``--json``, option types, and the output of errors."""
+"""The base of all commands: their group, ``--json``, option types, and error output."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from ..extension import state
 from ..logs import to_journal
 from ..settings import fields, parsing, rules
 from ..settings import model as settings
+from ..settings.values import Json as Json
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import Argument
 
-Json = dict[str, Any]
 Function = TypeVar("Function", bound=Callable[..., Any])
-#: More than a password can have, characters.
+#: Read limit for a password, characters; longer than any valid one.
 LONGEST_PASSWORD = 4096
 
 
 def _load(load: Callable[[], Flask]) -> Flask:
     """Load the host's app.
 
-    :raises ConfigError: it fails; names the host's line where it did.
+    :raises ConfigError: loading failed; names the failing line of the host's code.
     """
     try:
         return load()
@@ -57,7 +57,7 @@ def _load(load: Callable[[], Flask]) -> Flask:
 
 
 class _Cluster(AppGroup):
-    """The group itself: an error on the way to a command, such as a wrong configuration key, is told to people, too."""
+    """The ``cluster`` group. It also prints errors raised before a command runs, such as a wrong configuration key."""
 
     def invoke(self, ctx: click.Context) -> Any:
         info = ctx.ensure_object(ScriptInfo)
@@ -73,7 +73,7 @@ cluster = _Cluster(entry_point.NAME, help=entry_point.HELP)
 
 
 class Command(click.Command):
-    """A command whose errors are told to people, not thrown at them."""
+    """A command that prints errors as messages instead of tracebacks."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -98,7 +98,7 @@ def say(text: str, *, err: bool = False) -> None:
 
 
 def complain(error: ClusterError) -> None:
-    priority = "<3>" if to_journal() else ""  # where the agent's unit writes
+    priority = "<3>" if to_journal() else ""  # syslog priority for journald
     say(f"{priority}Error: {error.message}", err=True)
     if isinstance(error, ChecksFailed):
         for finding in error.findings:
@@ -126,7 +126,7 @@ def call(verb: str, **arguments: Any) -> Json:
 def in_force() -> Json:
     """Return the agent's answer to ``settings``.
 
-    :raises RequestRefused: there are none outside of a cluster.
+    :raises RequestRefused: this gateway is not in a cluster.
     """
     held = call("settings")
     if not held["formed"]:
@@ -137,7 +137,7 @@ def in_force() -> Json:
 def read_password() -> str:
     """Return the first line of the input.
 
-    :raises RequestRefused: it is no text.
+    :raises RequestRefused: it is not UTF-8.
     """
     try:
         return sys.stdin.readline(LONGEST_PASSWORD).rstrip("\r\n")
@@ -165,7 +165,7 @@ END = Typed("ADDRESS/PREFIX@PORT", fields.end)
 
 
 def ends(function: Function) -> Function:
-    """Add the options that name this gateway's own ends."""
+    """Add the options for this gateway's link addresses."""
     for name, required, text in (
         ("--service", False, "Own address in the guests' network."),
         ("--backup", False, "Own address on the backup interface."),
@@ -176,7 +176,7 @@ def ends(function: Function) -> Function:
 
 
 def save(held: Json, wanted: Json, as_json: bool) -> None:
-    """Check settings in dict form, propose them to the agent, and say what became of them.
+    """Check settings in dict form, propose them to the agent, and print the result.
 
     :param held: the agent's answer to ``settings``, on which they are based.
     """
@@ -198,7 +198,7 @@ def propose(held: Json, wanted: Json) -> Json:
 
 
 def checked(wanted: Json, node_id: str) -> None:
-    """Raise if the settings make no sense; the agent checks them again."""
+    """Raise if the settings are invalid; the agent checks them again."""
     findings = rules.check(settings.from_dict(wanted), {node_id: call("ports")["ports"]})
     if any(finding.blocking for finding in findings):
         raise ChecksFailed(findings)
@@ -210,7 +210,7 @@ def int_range(argument: Argument) -> click.IntRange:
 
 
 class Time(click.types.IntParamType):
-    """A whole number of a unit, which may be written with any unit."""
+    """A duration, written in any unit and converted to a whole number of ``unit``."""
 
     def __init__(self, unit: str, within: click.IntRange | None = None) -> None:
         self._unit, self._number = unit, within or click.INT

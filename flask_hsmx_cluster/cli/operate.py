@@ -1,4 +1,4 @@
-"""An operator's commands: form a cluster, look at it, fail over."""
+"""The operator's commands: form a cluster, show its status, fail over."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def preflight(as_json: bool) -> None:
         sys.exit(1)
 
 
-# ---- looking ----
+# ---- status ----
 
 
 @command
@@ -232,7 +232,7 @@ def coverage(as_json: bool) -> None:
     return None
 
 
-# ---- acting ----
+# ---- actions ----
 
 
 @command
@@ -285,9 +285,6 @@ def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
                else _("Maintenance is off."))
 
 
-# ``flask cluster promise``: what each fault may cost with the present settings.
-
-
 @command
 def promise(as_json: bool) -> None:
     """Say how long nobody, or two gateways, may have the address when something breaks."""
@@ -300,11 +297,11 @@ def promise(as_json: bool) -> None:
         say(_("This gateway is not in a cluster. With the usual settings:"))
     say(_("Heartbeats each %(ms)s ms, a lease of %(s)s s. At the worst:",
           ms=f"{timing.interval_s * 1000:.0f}", s=f"{timing.lease_s:.0f}"))  # fmt: skip
-    for one in text_promise.promises(site):
-        sign = "!" if one.endless else " "
-        say(f"{sign} {one.title}")
-        say("    " + _("nobody answers: %(none)s; two have the address: %(two)s", none=one.none, two=one.two))
-        say(f"    {one.why}")
+    for entry in text_promise.promises(site):
+        sign = "!" if entry.endless else " "
+        say(f"{sign} {entry.title}")
+        say("    " + _("nobody answers: %(none)s; two have the address: %(two)s", none=entry.none, two=entry.two))
+        say(f"    {entry.why}")
     for text in (*text_promise.limits(site), *text_promise.conditions(site)):
         say(f"- {text}")
     return None

@@ -1,4 +1,4 @@
-"""``flask cluster files ...``: the directories that both gateways have."""
+"""``flask cluster files ...``: file replication."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ def _status(as_json: bool) -> None:
     found = call("status")
     if as_json:
         return print_json(found["files"] or {})
-    said = files_words.describe(found)
-    if said is None:
+    summary = files_words.describe(found)
+    if summary is None:
         return say(_("No files are kept as one: there is no other gateway, or the firmware declares none."))
-    print_files(said)
-    for row in said.rows:
+    print_files(summary)
+    for row in summary.rows:
         say(f"  {row.sign} {row.name}: {row.text}")
-    for one in said.questions:
-        say(f"{one.text} flask cluster files allow-deletions {one.name}")
-        for example in one.examples:
+    for question in summary.questions:
+        say(f"{question.text} flask cluster files allow-deletions {question.name}")
+        for example in question.examples:
             say(f"    {example}")
     return None
 
@@ -57,8 +57,8 @@ def sync_now(as_json: bool) -> None:
     return say(_("All files are looked at now."))
 
 
-def print_files(said: files_words.FilesWords | None) -> None:
-    if said is not None:
-        say(_("Files:") + f" {said.sign} {said.text} {said.remedy}".rstrip())
-        if said.progress:
-            say(f"  {said.progress}")
+def print_files(summary: files_words.FilesWords | None) -> None:
+    if summary is not None:
+        say(_("Files:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())
+        if summary.progress:
+            say(f"  {summary.progress}")

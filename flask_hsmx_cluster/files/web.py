@@ -1,4 +1,4 @@
-"""The page *Files*: how both gateways' files stand, and the deletions that wait for a person."""
+"""The page *Files*: replication status, and deletions that await approval."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ..web.page import FLASH, Answer, call, demand, page
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the actions."""
+    """Add the page and its actions."""
     blueprint.add_url_rule("/files", "files", files, methods=["GET"])
     blueprint.add_url_rule("/files/sync", "sync_files", sync_files, methods=["POST"])
     blueprint.add_url_rule("/files/<name>/allow", "allow_deletions", allow_deletions, methods=["POST"])
@@ -19,13 +19,13 @@ def register(blueprint: Blueprint) -> None:
 
 @needs("view")
 def files() -> Answer:
-    """Show them."""
+    """Show the status of file replication."""
     return page("files", status=call("status"))
 
 
 @needs("administer")
 def sync_files() -> Answer:
-    """Look at all files now."""
+    """Start a full pass over the files."""
     demand(forms.ActionForm())
     call("files_sync")
     flash(_("All files are looked at now."), FLASH)
@@ -34,7 +34,7 @@ def sync_files() -> Answer:
 
 @needs("administer")
 def allow_deletions(name: str) -> Answer:
-    """Let the deletions be done that wait."""
+    """Approve pending deletions."""
     demand(forms.ActionForm())
     answer = call("files_allow", tree=name)
     flash(_("%(n)s deletions are done now.", n=f"{answer['allowed']:,}"), FLASH)

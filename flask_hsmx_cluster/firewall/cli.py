@@ -1,4 +1,4 @@
-"""``flask cluster firewall ...``: what the other gateway needs, and whether anybody else gets it."""
+"""``flask cluster firewall ...``: print the rules that the peer needs, and find rules that allow more."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 
 from ..cli.base import cluster, command, print_finding, print_json, say
 from ..errors import Finding
-from ..extension import firewall as told_of
+from ..extension import firewall as firewall_report
 from ..translate import gettext as _
 from . import text as words
 
@@ -29,32 +29,32 @@ _PEERS = click.option("--peer", "peers", multiple=True, metavar="ADDRESS",
 @click.option("--format", "form", type=click.Choice(["table", "nft", "iptables"]), default="table")
 def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
     """Print the rules that let the other gateway in."""
-    told = told_of(peers)
+    report = firewall_report(peers)
     if as_json:
-        return print_json(told)
-    if not told["rules"]:
+        return print_json(report)
+    if not report["rules"]:
         say(_("There is no other gateway yet: name its addresses with --peer."), err=True)
         sys.exit(1)
     if form != "table":
-        return click.echo(told["nftables" if form == "nft" else "iptables"], nl=False)
-    for rule in told["rules"]:
+        return click.echo(report["nftables" if form == "nft" else "iptables"], nl=False)
+    for rule in report["rules"]:
         say(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {words.use(rule)}")
-    return say(words.versions(told))
+    return say(words.versions(report))
 
 
 @_firewall_command
 @_PEERS
 def _check(peers: tuple[str, ...], as_json: bool) -> None:
     """Say which rules let in more than the other gateway; exit code 1 if there are any."""
-    told = told_of(peers)
+    report = firewall_report(peers)
     if as_json:
-        print_json({"findings": told["findings"], "closes": told["closes"], "table": told["table"]})
+        print_json({"findings": report["findings"], "closes": report["closes"], "table": report["table"]})
     else:
-        for finding in told["findings"]:
+        for finding in report["findings"]:
             print_finding(Finding(**finding))
-        for text in filter(None, (words.closing(told), words.table(told))):
+        for text in filter(None, (words.closing(report), words.table(report))):
             say(text)
-        if not told["findings"]:
+        if not report["findings"]:
             say(_("No rule lets in more than single addresses."))
-    if told["findings"]:
+    if report["findings"]:
         sys.exit(1)

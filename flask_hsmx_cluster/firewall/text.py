@@ -1,4 +1,4 @@
-"""What is said of the firewall, for pages and command line alike."""
+"""Texts about the firewall, for the pages and the command line."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ def link(rule: dict[str, Any]) -> str:
     return {"sync": _("synchronisation"), "backup": _("backup"), "service": _("service"), "": ""}[rule["link"]]
 
 
-def versions(told: dict[str, Any]) -> str:
+def versions(report: dict[str, Any]) -> str:
     """Return for which firmware the rules are."""
-    own, peer = told["firmware"], told["peer_firmware"]
-    ports = {rule["use"]: rule["port"] for rule in told["services"] if rule["use"] in ("ssh", "rsync")}
+    own, peer = report["firmware"], report["peer_firmware"]
+    ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}
     if len(ports) > 1:
         text = _("This gateway runs firmware %(own)s, the other one %(peer)s.", own=own, peer=peer) if peer else _(
             "This gateway runs firmware %(own)s.", own=own)  # fmt: skip
@@ -35,22 +35,22 @@ def versions(told: dict[str, Any]) -> str:
     return _("Both gateways speak alike: firmware %(own)s here, %(peer)s there.", own=own, peer=peer)
 
 
-def table(told: dict[str, Any]) -> str:
+def table(report: dict[str, Any]) -> str:
     """Return what the agent's own packet rules do; empty where there are none."""
     return {
         "off": "",
         "kept": _("The agent's own packet rules close what only the other gateway uses for everybody else."),
         "waits": _("The agent's own packet rules are not in place: there is no other gateway yet, or the kernel "
                    "refused them (see the alarms)."),
-    }[told["table"]]  # fmt: skip
+    }[report["table"]]  # fmt: skip
 
 
-def closing(told: dict[str, Any]) -> str:
-    """Return what is to be said of a kernel whose rules close nothing, or cannot be read; empty if all is well."""
-    if told["closes"] is None:
+def closing(report: dict[str, Any]) -> str:
+    """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
+    if report["closes"] is None:
         return _("This gateway's packet rules could not be read, so they were not checked. Is Debian's nftables "
                  "installed?")  # fmt: skip
-    if told["closes"]:
+    if report["closes"]:
         return ""
     return _("No packet rule of this gateway closes anything: whoever reaches it may try these ports. A firewall that "
              "drops what is not allowed, with the rules of this page in it, mends that.")  # fmt: skip

@@ -15,9 +15,6 @@ from ..web.page import Answer, json_error
 from . import text as firewall_words
 from .rules import MOST_PEERS
 
-#: The forms in which the rules are shown, and their titles.
-_FORMS = ("nftables", "iptables")
-
 
 def register(blueprint: Blueprint) -> None:
     """Add the page and the request."""
@@ -27,19 +24,18 @@ def register(blueprint: Blueprint) -> None:
 
 @needs("view")
 def page() -> Answer:
-    """Show the rules, and what lets in more."""
+    """Show the rules, and findings about rules that allow more."""
     status, named = web_page.call("status"), _named()
-    problem, told = None, None
+    problem, report = None, None
     try:
-        told = firewall(named)
+        report = firewall(named)
     except ClusterError as error:
         if error.code == "agent_unavailable":
             raise
         problem = error
     shown = web_page.page(
-        "firewall", status=status, told=told, problem=problem, named=" ".join(named), say=firewall_words,
-        texts=[(title, told[name]) for name, title in zip(_FORMS, (_("For nftables"), _("For iptables")), strict=True)]
-        if told else [],
+        "firewall", status=status, told=report, problem=problem, named=" ".join(named), say=firewall_words,
+        texts=[(_("For nftables"), report["nftables"]), (_("For iptables"), report["iptables"])] if report else [],
     )
     return shown, 200 if problem is None else 422
 
@@ -54,6 +50,6 @@ def api() -> Response:
 
 
 def _named() -> list[str]:
-    """Return the other gateway's addresses as far as the request names them: ``?peer=``, several or one list."""
-    found: list[Any] = [one for text in request.args.getlist("peer") for one in text.replace(",", " ").split()]
-    return [one[:64] for one in found[:MOST_PEERS]]
+    """Return the peer addresses from ``?peer=``, which may be repeated or hold a list."""
+    found: list[Any] = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
+    return [address[:64] for address in found[:MOST_PEERS]]

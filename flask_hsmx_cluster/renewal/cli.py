@@ -42,25 +42,25 @@ def _end(as_json: bool) -> None:
     return say(_("The renewal is ended. Nothing else was changed."))
 
 
-def _print(told: Json, as_json: bool) -> None:
+def _print(report: Json, as_json: bool) -> None:
     if as_json:
-        return print_json(told)
-    if told["kind"] is not None:
-        say(f"{words.title(told['kind'])}. {words.headline(told)[1]}")
-        for step in words.steps(told):
+        return print_json(report)
+    if report["kind"] is not None:
+        say(f"{words.title(report['kind'])}. {words.headline(report)[1]}")
+        for step in words.steps(report):
             say(f"  {step.sign} {step.title}")
             for text in filter(None, (step.text, step.note)):
                 say(f"      {text}")
-            if step.key == "failover" and step.state == "now" and told["may_fail_over"]:
+            if step.key == "failover" and step.state == "now" and report["may_fail_over"]:
                 say("      flask cluster failover")
-        for finding in told["checks"]:
+        for finding in report["checks"]:
             say(f"  {'✕' if finding['blocking'] else '!'} {finding['text']} {finding['remedy']}".rstrip())
-        if text := words.protocols(told):
+        if text := words.protocols(report):
             say(f"  {text}")
-    names = [one["name"] for one in told["gateways"]]
+    names = [gateway["name"] for gateway in report["gateways"]]
     for at, name in enumerate(names):
         say(f"{name}:")
-        for line in words.lines(told):
+        for line in words.lines(report):
             cell = line.cells[at]
             say(f"  {line.label}: {f'{cell.sign} ' if cell.sign else ''}{cell.text}")
     return None

@@ -1,23 +1,21 @@
-"""What is said of certificates and of the guide through a renewal, for page and CLI. Like :mod:`..text.status` it
-decides nothing.
-"""
+"""Texts about certificates and the renewal guide, for the pages and the command line."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
 from ..services.text import SIGNS, Kind
+from ..settings.values import Json
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import RENEWAL_KIND
 
-Json = dict[str, Any]
-#: By state of a step its sign, so that colour is never the only one.
+#: A symbol for each step state, so that colour is never the only cue.
 STEP_SIGNS = {"done": "✓", "now": "▶", "next": "○"}
-#: What can be renewed, in the order of the page.
+#: The kinds of renewal, in the page's order.
 KINDS = tuple(RENEWAL_KIND.schema["enum"])
 
 
@@ -26,8 +24,8 @@ class StepWords:
     """A step of the guide.
 
     :param state: ``done``, ``now`` or ``next``; ``state_text``: the same in words.
-    :param text: what to do; empty unless its turn has come.
-    :param note: what stands in its way; may be empty.
+    :param text: the instruction; empty unless this is the current step.
+    :param note: the obstacle, if any.
     """
 
     key: str
@@ -44,7 +42,7 @@ class StepWords:
 
 @dataclass(frozen=True)
 class Cell:
-    """What stands in a row for one gateway.
+    """One gateway's cell of a table row.
 
     :param kind: ``plain`` has no sign.
     """
@@ -67,7 +65,7 @@ class TableRow:
 
 
 def title(kind: str) -> str:
-    """Return what is done."""
+    """Return the title of a kind of renewal."""
     return {
         "certificate": _("Renew the certificates"),
         "firmware": _("Upgrade the firmware"),
@@ -76,7 +74,7 @@ def title(kind: str) -> str:
 
 
 def purpose(kind: str) -> str:
-    """Return when to choose it."""
+    """Return the explanation of a kind of renewal."""
     return {
         "certificate": _("Each gateway has an SSL certificate of its own. Nothing sends it to the other one."),
         "firmware": _("Each gateway is upgraded by itself, and rebooted."),
@@ -84,38 +82,37 @@ def purpose(kind: str) -> str:
     }[kind]
 
 
-def headline(told: Json) -> tuple[Kind, str]:
-    """Return how the renewal that is under way stands, in one sentence."""
-    names = [one["name"] for one in told["gateways"]]
-    if told["finished"]:
+def headline(renewal: Json) -> tuple[Kind, str]:
+    """Return the progress of the current renewal in one sentence."""
+    names = [gateway["name"] for gateway in renewal["gateways"]]
+    if renewal["finished"]:
         return "ok", {
             "certificate": _("Done: both gateways show their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
             "extension": _("Done: both gateways run the new cluster software."),
-        }[told["kind"]]
-    done = [one["name"] for one in told["gateways"] if one["renewed"]]
+        }[renewal["kind"]]
+    done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
-        return "info", _("It begins with %(name)s, which is passive.", name=told["first"])
+        return "info", _("It begins with %(name)s, which is passive.", name=renewal["first"])
     left = next((name for name in names if name not in done), "")
     return "info", _("%(done)s is done, %(left)s is left. You may go on another day.", done=done[0], left=left)
 
 
-def begun(told: Json) -> str:
-    """Return when it was begun."""
-    return _("Begun on %(name)s at %(time)s UTC.", name=told["by"], time=_time(told["began_at"]))
+def begun(renewal: Json) -> str:
+    """Return when and where the renewal began."""
+    return _("Begun on %(name)s at %(time)s UTC.", name=renewal["by"], time=_time(renewal["began_at"]))
 
 
-def steps(told: Json) -> list[StepWords]:
-    """Return the steps."""
-    return [_step(told, step) for step in told["steps"]]
+def steps(renewal: Json) -> list[StepWords]:
+    return [_step(renewal, step) for step in renewal["steps"]]
 
 
-def _step(told: Json, step: Json) -> StepWords:
-    kind, name, key, state = told["kind"], step["name"], step["key"], step["state"]
-    other = next((one["name"] for one in told["gateways"] if one["node"] != step["node"]), "")
+def _step(renewal: Json, step: Json) -> StepWords:
+    kind, name, key, state = renewal["kind"], step["name"], step["key"], step["state"]
+    other = next((gateway["name"] for gateway in renewal["gateways"] if gateway["node"] != step["node"]), "")
     head, text = _tasks(kind, key, name, other)
     state_text = {"done": _("done"), "now": _("now"), "next": _("later")}[state]
-    return StepWords(key, state, state_text, head, text if state == "now" else "", _note(told, step))
+    return StepWords(key, state, state_text, head, text if state == "now" else "", _note(renewal, step))
 
 
 def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
@@ -155,16 +152,16 @@ def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
     return (install if key == "install" else seen)[kind]
 
 
-def _note(told: Json, step: Json) -> str:
+def _note(renewal: Json, step: Json) -> str:
     name, note = step["name"], step["note"]
     if note == "same":
-        if told["kind"] == "certificate":
+        if renewal["kind"] == "certificate":
             return _("%(name)s was restarted, but shows the certificate that it had at the start. Install the new one, "
                      "then reboot.", name=name)  # fmt: skip
         return _("%(name)s was restarted, but runs the version that it had at the start. Install the new one, then "
                  "reboot.", name=name)  # fmt: skip
     if note == "unseen":
-        why = next((one.get("problem", "") for one in told["gateways"] if one["node"] == step["node"]), "")
+        why = next((facts.get("problem", "") for facts in renewal["gateways"] if facts["node"] == step["node"]), "")
         return _("%(name)s shows no certificate: %(why)s. Look at its web server; do certificate and key belong "
                  "together?", name=name, why=why)  # fmt: skip
     return {
@@ -175,45 +172,47 @@ def _note(told: Json, step: Json) -> str:
     }[note]  # fmt: skip
 
 
-def lines(told: Json) -> Iterator[TableRow]:
-    """Yield both gateways side by side."""
-    both, begun = told["gateways"], told["kind"] is not None
+def lines(renewal: Json) -> Iterator[TableRow]:
+    """Yield the rows of the table that compares both gateways."""
+    both, begun = renewal["gateways"], renewal["kind"] is not None
 
     def row(label: str, cell: Any) -> TableRow:
-        return TableRow(label, tuple(cell(one) if one["known"] else Cell(_("not known")) for one in both))
+        return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("not known")) for gateway in both))
 
-    yield row(_("Role"), lambda one: Cell(words.role(one["role"]) if one["role"] != "unknown" else "–"))
-    if told["kind"] in (None, "certificate"):
-        yield row(_("Certificate"), _standing)
-        yield row(_("Valid until"), lambda one: Cell(
-            _day(one["certificate"]["not_after"]) if one["certificate"] else "–"))
-        yield row(_("For"), lambda one: Cell(", ".join(one["certificate"]["names"]) if one["certificate"] else "–"))
-        yield row(_("Issued by"), lambda one: Cell(one["certificate"]["issuer"] if one["certificate"] else "–"))
-        yield row(_("Fingerprint (SHA-256)"), lambda one: Cell(
-            grouped(one["certificate"]["fingerprint"]) if one["certificate"] else "–", code=bool(one["certificate"])))
+    def certificate_row(label: str, key: str, show: Callable[[Any], str], code: bool = False) -> TableRow:
+        return row(label, lambda gateway: (
+            Cell(show(gateway["certificate"][key]), code=code) if gateway["certificate"] else Cell("–")))  # fmt: skip
+
+    yield row(_("Role"), lambda gateway: Cell(words.role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
+    if renewal["kind"] in (None, "certificate"):
+        yield row(_("Certificate"), _validity)
+        yield certificate_row(_("Valid until"), "not_after", _day)
+        yield certificate_row(_("For"), "names", ", ".join)
+        yield certificate_row(_("Issued by"), "issuer", str)
+        yield certificate_row(_("Fingerprint (SHA-256)"), "fingerprint", grouped, code=True)
         if begun:
             yield TableRow(_("Fingerprint at the start"), tuple(
-                Cell(grouped(one["before"]["fingerprint"]) or "–", code=bool(one["before"]["fingerprint"]))
-                for one in both))  # fmt: skip
-    if told["kind"] != "certificate":
-        yield row(_("Firmware"), lambda one: _version(one, "firmware"))
-        yield row(_("Cluster software"), lambda one: _version(one, "version"))
-        yield row(_("Protocol"), lambda one: Cell(str(one["protocol"])))
+                Cell(grouped(gateway["before"]["fingerprint"]) or "–", code=bool(gateway["before"]["fingerprint"]))
+                for gateway in both))  # fmt: skip
+    if renewal["kind"] != "certificate":
+        yield row(_("Firmware"), lambda gateway: _version(gateway, "firmware"))
+        yield row(_("Cluster software"), lambda gateway: _version(gateway, "version"))
+        yield row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
 
 
-def _version(one: Json, key: str) -> Cell:
-    before = one["before"][key] if one["before"] else one[key]
-    if before == one[key]:
-        return Cell(one[key])
-    return Cell(_("%(now)s (at the start %(before)s)", now=one[key], before=before), "ok")
+def _version(gateway: Json, key: str) -> Cell:
+    before = gateway["before"][key] if gateway["before"] else gateway[key]
+    if before == gateway[key]:
+        return Cell(gateway[key])
+    return Cell(_("%(now)s (at the start %(before)s)", now=gateway[key], before=before), "ok")
 
 
-def _standing(one: Json) -> Cell:
-    seen = one["certificate"]
-    if not one["https"]:
+def _validity(gateway: Json) -> Cell:
+    seen = gateway["certificate"]
+    if not gateway["https"]:
         return Cell(_("not looked at: HSMX_CLUSTER_HTTPS is not set on this gateway"), "warn")
     if seen is None:
-        return Cell(one["problem"] or _("not looked at yet"), "warn" if one["problem"] else "info")
+        return Cell(gateway["problem"] or _("not looked at yet"), "warn" if gateway["problem"] else "info")
     if seen["validity"] == "expired":
         return Cell(_("has expired"), "bad")
     if seen["validity"] == "not_yet":
@@ -227,21 +226,21 @@ def grouped(fingerprint: str) -> str:
     return ":".join(fingerprint[at : at + 2] for at in range(0, len(fingerprint), 2)).upper()
 
 
-def protocols(told: Json) -> str:
+def protocols(renewal: Json) -> str:
     """Return which protocol the two speak during an upgrade; empty if both have the same, or one is not known."""
-    known = [one["protocol"] for one in told["gateways"] if one["known"]]
-    if told["kind"] == "certificate" or len(set(known)) < 2:
+    known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
+    if renewal["kind"] == "certificate" or len(set(known)) < 2:
         return ""
     return _("The two speak protocol %(n)s meanwhile; what is new in %(m)s waits until both have it.",
              n=min(known), m=max(known))  # fmt: skip
 
 
-def summary(told: Json) -> str:
+def summary(renewal: Json) -> str:
     """Return one line for pages that are about something else; empty if no renewal is under way."""
-    if told["kind"] is None:
+    if renewal["kind"] is None:
         return ""
-    now = next((step.title for step in steps(told) if step.state == "now"), headline(told)[1])
-    return f"{title(told['kind'])}: {now}"
+    now = next((step.title for step in steps(renewal) if step.state == "now"), headline(renewal)[1])
+    return f"{title(renewal['kind'])}: {now}"
 
 
 def _day(seconds: int) -> str:

@@ -31,13 +31,13 @@ def register(blueprint: Blueprint) -> None:
 
 @needs("view")
 def renewal() -> Answer:
-    """Show it."""
+    """Show certificates, versions and the guide."""
     return page("renewal", **_context())
 
 
 @needs("view")
 def renewal_live() -> Answer:
-    """Return the part of the page that changes by itself."""
+    """Return the part of the page that refreshes automatically."""
     return render_template("hsmx_cluster/_renewal.html", **_context())
 
 
@@ -48,7 +48,7 @@ def _context() -> dict[str, Any]:
 
 @needs("administer")
 def renewal_look() -> Answer:
-    """Have both gateways look at their certificates now."""
+    """Make both gateways probe their certificates now."""
     demand(forms.ActionForm())
     call("renewal_look")
     flash(_("Both gateways have looked at their certificates just now."), FLASH)

@@ -1,4 +1,4 @@
-"""``flask cluster services``: what follows the role beside addresses and data."""
+"""``flask cluster services``: the status of services, hooks and checks."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ def services(as_json: bool) -> None:
         return print_json(found["services"] or {})
     if found["cluster"] is None:
         return say(_("This gateway is not in a cluster."))
-    said = services_words.describe(found)
-    if said is None:
+    summary = services_words.describe(found)
+    if summary is None:
         return say(_("Nothing follows the role of this gateway: its firmware states no services and no hooks."))
-    print_services(said)
-    for row in said.rows:
+    print_services(summary)
+    for row in summary.rows:
         say(f"  {row.sign} {row.name}: {row.text}")
 
 
-def print_services(said: services_words.ServicesWords | None) -> None:
-    if said is not None:
-        say(_("Services:") + f" {said.sign} {said.text} {said.remedy}".rstrip())
+def print_services(summary: services_words.ServicesWords | None) -> None:
+    if summary is not None:
+        say(_("Services:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())

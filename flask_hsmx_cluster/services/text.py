@@ -1,7 +1,4 @@
-"""Texts about services, hooks, guests' connections and the passive gateway's internet access.
-
-Like :mod:`..text.status` it decides nothing.
-"""
+"""Texts about services, hooks, guests' connections and the passive gateway's internet access."""
 
 from __future__ import annotations
 
@@ -13,16 +10,13 @@ from ..text import status as words
 from ..translate import gettext as _
 
 Kind = Literal["ok", "warn", "bad", "info", "plain"]
-#: By kind of news the sign beside the text, so that colour is never the only one.
+#: A symbol for each kind of row, so that colour is never the only cue.
 SIGNS: dict[Kind, str] = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
-
-
-# What is said of guests' connections, and of the passive gateway's way out.
 
 
 @dataclass(frozen=True)
 class Row:
-    """One thing that follows the role, in words."""
+    """A status row, for example of a service, hook or check."""
 
     kind: Kind
     name: str
@@ -33,15 +27,15 @@ class Row:
         return SIGNS[self.kind]
 
 
-def traffic(told: dict[str, Any], alarms: Sequence[dict[str, Any]] = ()) -> Iterator[tuple[Row, str]]:
-    """Yield what to say, each with what to do about it.
+def traffic(report: dict[str, Any], alarms: Sequence[dict[str, Any]] = ()) -> Iterator[tuple[Row, str]]:
+    """Yield the rows for conntrack and the passive gateway's internet access, each with its remedy.
 
-    :param told: ``services`` of the status; ``alarms``: its alarms.
+    :param report: ``services`` of the status; ``alarms``: its alarms.
     """
-    if (tracking := told.get("conntrack") or {}).get("state", "off") != "off":
+    if (tracking := report.get("conntrack") or {}).get("state", "off") != "off":
         yield _connections(tracking, alarms)
-    if (way := told.get("passive_internet") or {}).get("state", "off") != "off":
-        yield _way_out(way)
+    if (way := report.get("passive_internet") or {}).get("state", "off") != "off":
+        yield _passive_internet(way)
 
 
 def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tuple[Row, str]:
@@ -63,7 +57,7 @@ def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tup
             Row("warn", name, _("conntrackd runs, but a step failed: %(why)s", why=shown["problem"])),
             shown.get("remedy") or _("Look at the log of this gateway's agent."),
         )
-    if alarm := next((one for one in alarms if one["key"].startswith("conntrack_")), None):
+    if alarm := next((entry for entry in alarms if entry["key"].startswith("conntrack_")), None):
         return Row("warn", name, alarm["text"]), alarm["remedy"]
     if not shown.get("hears", True):
         return Row("info", name, _("conntrackd waits for messages from the other gateway.")), ""
@@ -77,7 +71,7 @@ def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tup
     return Row("ok", name, text), ""
 
 
-def _way_out(shown: dict[str, Any]) -> tuple[Row, str]:
+def _passive_internet(shown: dict[str, Any]) -> tuple[Row, str]:
     name = _("Way to the outside")
     where = _("%(host)s port %(port)s", host=shown["host"], port=shown["port"])
     if shown["state"] == "lending":
@@ -100,7 +94,7 @@ def _way_out(shown: dict[str, Any]) -> tuple[Row, str]:
 
 @dataclass(frozen=True)
 class ServicesWords:
-    """All that follows the role, in words.
+    """The status of all services, hooks and checks as text.
 
     :param remedy: what to do; may be empty.
     """
@@ -116,18 +110,18 @@ class ServicesWords:
 
 
 def describe(status: dict[str, Any]) -> ServicesWords | None:
-    """Return what to say of services and hooks; None where nothing follows the role, or there is no cluster."""
-    told = status.get("services")
-    if told is None or status["cluster"] is None:
+    """Return the status texts; None without services, hooks and checks, or outside a cluster."""
+    report = status.get("services")
+    if report is None or status["cluster"] is None:
         return None
-    stated = (*_services(told), *_hooks(told), *_checks(told), *_guests(told))
-    of_traffic = tuple(traffic(told, status.get("alarms", ())))
+    stated = (*_services(report), *_hooks(report), *_checks(report), *_guests(report))
+    of_traffic = tuple(traffic(report, status.get("alarms", ())))
     rows = (*stated, *(row for row, _remedy in of_traffic))
-    if not rows and not told["problem"]:
-        return None  # what else follows the role has a page of its own
-    if told["problem"]:
-        return ServicesWords("bad", _("Services do not follow the role: %(why)s", why=told["problem"]), told["remedy"],
-                             rows)  # fmt: skip
+    if not rows and not report["problem"]:
+        return None  # the other participants have their own pages
+    if report["problem"]:
+        return ServicesWords("bad", _("Services do not follow the role: %(why)s", why=report["problem"]),
+                             report["remedy"], rows)  # fmt: skip
     if any(row.kind == "bad" for row in stated):
         return ServicesWords("bad", _("A service or a check is not as it should be."),
                              _("It is tried again by itself. Look at its own log on this gateway."), rows)  # fmt: skip
@@ -143,46 +137,46 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
     return ServicesWords("ok", _("Everything that follows the role is as it should be."), "", rows)
 
 
-def _services(told: dict[str, Any]) -> Iterator[Row]:
-    for one in told.get("services", ()):
-        name, since = one["name"], words.duration(one["since_s"])
-        if one["state"] == "failed":
-            text = _("does not run: %(why)s", why=one["problem"]) if one["wanted"] else _(
-                "still runs, although this gateway stands by: %(why)s", why=one["problem"])  # fmt: skip
+def _services(report: dict[str, Any]) -> Iterator[Row]:
+    for service in report.get("services", ()):
+        name, since = service["name"], words.duration(service["since_s"])
+        if service["state"] == "failed":
+            text = _("does not run: %(why)s", why=service["problem"]) if service["wanted"] else _(
+                "still runs, although this gateway stands by: %(why)s", why=service["problem"])  # fmt: skip
             yield Row("bad", name, text)
-        elif one["state"] == "changes":
-            yield Row("info", name, _("is being started") if one["wanted"] else _("is being stopped"))
-        elif one.get("stale"):
-            yield Row("bad", name, _("could not be refreshed: %(why)s", why=one["stale"]))
-        elif one["runs"]:
-            again = _(" Started again %(n)s times: %(why)s", n=one["restarts"], why=one["problem"])
-            where = _("on both gateways") if one["runs_on"] == "both" else _("on the active gateway only")
+        elif service["state"] == "changes":
+            yield Row("info", name, _("is being started") if service["wanted"] else _("is being stopped"))
+        elif service.get("stale"):
+            yield Row("bad", name, _("could not be refreshed: %(why)s", why=service["stale"]))
+        elif service["runs"]:
+            again = _(" Started again %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
+            where = _("on both gateways") if service["runs_on"] == "both" else _("on the active gateway only")
             text = _("runs %(where)s, for %(time)s.", where=where, time=since)
-            yield Row("bad" if one["restarts"] > 1 else "ok", name, text + (again if one["restarts"] > 1 else ""))
+            yield Row("bad", name, text + again) if service["restarts"] > 1 else Row("ok", name, text)
         else:
             yield Row("plain", name, _("stands by: it runs on the active gateway only"))
 
 
-def _checks(told: dict[str, Any]) -> Iterator[Row]:
-    for one in told.get("checks", ()):
-        name = _("Check %(name)s", name=one["name"])
-        if one["state"] == "unknown":
+def _checks(report: dict[str, Any]) -> Iterator[Row]:
+    for check in report.get("checks", ()):
+        name = _("Check %(name)s", name=check["name"])
+        if check["state"] == "unknown":
             yield Row("plain", name, _("not carried out yet"))
             continue
-        ago = words.duration(one["checked_s"])
-        if one["state"] == "good":
+        ago = words.duration(check["checked_s"])
+        if check["state"] == "good":
             yield Row("ok", name, _("was in order %(time)s ago", time=ago))
         else:
-            yield Row("bad" if one["moves_role"] else "warn", name,
-                      _("failed %(time)s ago: %(why)s", time=ago, why=one["problem"]))  # fmt: skip
+            yield Row("bad" if check["moves_role"] else "warn", name,
+                      _("failed %(time)s ago: %(why)s", time=ago, why=check["problem"]))  # fmt: skip
 
 
-def _guests(told: dict[str, Any]) -> Iterator[Row]:
-    for one in told.get("guest_checks", ()):
-        name, served, standby = _("Check %(name)s", name=one["name"]), one["served"], one["standby"]
-        if not one["address"]:
+def _guests(report: dict[str, Any]) -> Iterator[Row]:
+    for check in report.get("guest_checks", ()):
+        name, served, standby = _("Check %(name)s", name=check["name"]), check["served"], check["standby"]
+        if not check["address"]:
             yield Row("plain", name, _("not carried out: the settings have no shared address for it on %(port)s",
-                                       port=one["port"]))  # fmt: skip
+                                       port=check["port"]))  # fmt: skip
         elif served["state"] == "bad":
             yield Row("bad", name, _("guests are not served: %(why)s", why=served["problem"]))
         elif standby["state"] == "bad":
@@ -190,27 +184,27 @@ def _guests(told: dict[str, Any]) -> Iterator[Row]:
         elif problem := served["problem"] or standby["problem"]:
             yield Row("plain", name, _("is being repeated: %(why)s", why=problem))
         elif served["state"] == "good":
-            yield Row("ok", name, _("guests are served") if one["active"] else _("the active gateway serves guests"))
+            yield Row("ok", name, _("guests are served") if check["active"] else _("the active gateway serves guests"))
         elif standby["state"] == "good":
             yield Row("ok", name, _("this gateway could serve guests"))
         else:
-            yield Row("plain", name, _("not carried out yet") if one["active"] else _("left to the active gateway"))
+            yield Row("plain", name, _("not carried out yet") if check["active"] else _("left to the active gateway"))
 
 
-def _hooks(told: dict[str, Any]) -> Iterator[Row]:
+def _hooks(report: dict[str, Any]) -> Iterator[Row]:
     steps = {
         "before_active": _("before this gateway becomes active"), "after_active": _("once it is active"),
         "before_passive": _("before it hands over"), "after_passive": _("once it stands by"),
     }  # fmt: skip
-    for one in told.get("hooks", ()):
-        name = _("Hook %(name)s", name=one["name"])
-        step = steps[one["step"]]
-        if one["state"] == "failed":
+    for hook in report.get("hooks", ()):
+        name = _("Hook %(name)s", name=hook["name"])
+        step = steps[hook["step"]]
+        if hook["state"] == "failed":
             yield Row("warn", name, _("%(step)s: failed %(time)s ago: %(why)s", step=step,
-                                      time=words.duration(one["called_s"]), why=one["problem"]))  # fmt: skip
-        elif one["state"] == "done":
+                                      time=words.duration(hook["called_s"]), why=hook["problem"]))  # fmt: skip
+        elif hook["state"] == "done":
             yield Row("ok", name, _("%(step)s: done %(time)s ago, took %(took)s", step=step,
-                                    time=words.duration(one["called_s"]), took=words.milliseconds(one["took_ms"])),
+                                    time=words.duration(hook["called_s"]), took=words.milliseconds(hook["took_ms"])),
                       )  # fmt: skip
         else:
             yield Row("plain", name, _("%(step)s: not called yet", step=step))

@@ -1,4 +1,4 @@
-"""What a pair promises, in words: each fault, what it may cost, and what nobody can promise. It decides nothing."""
+"""Texts about the cluster's guarantees: the worst case of each fault, and the limits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ..translate import gettext as _
 
 @dataclass(frozen=True)
 class Promise:
-    """What one fault may cost.
+    """The worst case of one fault.
 
     :param fault: its key.
     :param none, two: the longest outage, and the longest time with two gateways on one address.
@@ -35,7 +35,7 @@ class Promise:
         return self.bound.two_s == NEVER
 
     def as_dict(self) -> dict[str, Any]:
-        """Return it for programs; null: as long as the fault lasts."""
+        """Return the JSON form; null means as long as the fault lasts."""
         def ms(seconds: float) -> int | None:
             return None if seconds == NEVER else math.ceil(round(seconds * 1000, 6))
 
@@ -44,18 +44,18 @@ class Promise:
 
 
 def site_of(status: Mapping[str, Any] | None, settings: Mapping[str, Any] | None) -> Site:
-    """Return what the bounds depend on: of this gateway's cluster, or of one with the usual timing."""
+    """Return the parameters of the bounds: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
-    told = status or {}
-    arbiter = told.get("arbiter")
+    known = status or {}
+    arbiter = known.get("arbiter")
     use = ArbiterUse.NONE if arbiter is None else ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
     return Site(
-        timing_of(advanced), data=told.get("data") is not None, services=told.get("services") is not None, arbiter=use
+        timing_of(advanced), data=known.get("data") is not None, services=known.get("services") is not None, arbiter=use
     )
 
 
 def promises(site: Site) -> list[Promise]:
-    """Return all of them, the most frequent ones first, those that nobody can keep last."""
+    """Return all guarantees: frequent faults first, unbounded ones last."""
     found = []
     for fault, (title, why) in _texts(site).items():
         cost = bound(fault, site)
@@ -74,7 +74,7 @@ def at_most(seconds: float) -> str:
 
 
 def conditions(site: Site) -> list[str]:
-    """Return what the bounds count on."""
+    """Return the assumptions behind the bounds."""
     return [
         _("Both gateways are healthy, and neither has started within the last seconds or is in maintenance."),
         _("One thing breaks at a time. A frame that is lost by chance costs some milliseconds more."),
@@ -85,7 +85,7 @@ def conditions(site: Site) -> list[str]:
 
 
 def limits(site: Site) -> list[str]:
-    """Return what no pair can promise without a third party, and what ours does there."""
+    """Return the limit of any two-node cluster, and how this one behaves in a full partition."""
     alone = _("This pair goes on serving then, on both. One wire that is left is enough to prevent it: a cable, or the "
               "guests' network. When they hear each other again, the gateway that served guests stays, an alarm says "
               "so, and what the other one wrote is kept aside in quarantine for you to look at.")  # fmt: skip
@@ -184,12 +184,12 @@ def _texts(site: Site) -> dict[Fault, tuple[str, str]]:
 
 
 def as_dict(site: Site, formed: bool) -> dict[str, Any]:
-    """Return all of it for programs."""
+    """Return guarantees, assumptions and limits in JSON form."""
     return {
         "formed": formed,
         "heartbeat_ms": round(site.timing.interval_s * 1000),
         "lease_s": site.timing.lease_s,
-        "promises": [one.as_dict() for one in promises(site)],
+        "promises": [promise.as_dict() for promise in promises(site)],
         "conditions": conditions(site),
         "limits": limits(site),
     }

@@ -1,6 +1,6 @@
-"""The agent's status in plain words, for the pages and the command line.
+"""Texts about status, settings and planned actions, for the pages and the command line.
 
-Each function takes the result of the verb ``status`` and decides nothing: it only says what the agent said.
+The functions only format the agent's answers; they decide nothing.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from ..settings.model import STALE_WAIT_S
 from ..translate import gettext as _
 from ..translate import ngettext
 
-#: What controls a terminal, breaks a line, or turns the direction of what follows; and halves of characters.
-_ACTING = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
-#: What is not replicated, by whether the database and files are shared.
+#: Control characters, line separators, bidirectional controls and lone surrogates.
+_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+#: The notice about unreplicated data, by whether the database and files are shared.
 NOTICES = {
     (False, False): "Only the addresses are shared. Guests, vouchers and files are not replicated.",
     (True, False): "The database is shared. Files are not replicated.",
     (False, True): "Files are shared. The database, with guests and vouchers, is not replicated.",
     (True, True): "",
 }
-#: What a host without PostgreSQL is told beside what would be shared.
+#: The note on the coverage report of a host without PostgreSQL.
 NOT_POSTGRESQL = "The database is not PostgreSQL, so that nothing of it is replicated. This is what would be shared."
-#: Sign and words for what is shared: of a table, or of a field.
+#: Symbol and label for each sharing mode of a table or field.
 SHARED = {
     "shared": ("⇄", "shared"),
     "bulk": ("⇢", "bulk: shared, may lag"),
@@ -32,8 +32,8 @@ SHARED = {
     "mirrored": ("⇋", "mirrored: own and other swapped"),
     "computed": ("=", "computed"),
 }
-#: What guests of an IPv6 network are told, by the settings' word for it.
-KINDS = {
+#: Description of each router advertisement mode.
+_ADVERTISEMENT_MODES = {
     "": "none are sent",
     "slaac": "guests make their own addresses",
     "stateless-dhcp": "guests make their own addresses, and ask DHCPv6 for the rest",
@@ -42,12 +42,12 @@ KINDS = {
 
 
 def visible(text: str) -> str:
-    r"""Return a guest's text with what would act on a terminal, or turn a line around, written as ``\u001b``."""
-    return _ACTING.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    r"""Return untrusted text with control characters escaped, as in ``\u001b``."""
+    return _UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def shared(kind: str) -> str:
-    """Return in words what is shared of a table or field."""
+    """Return the label of a table's or field's sharing mode."""
     return _(SHARED[kind][1])
 
 
@@ -97,7 +97,7 @@ def size(count: int) -> str:
 
 
 def notice(status: dict[str, Any]) -> str:
-    """Return what is not replicated; empty if all is."""
+    """Return the notice about unreplicated data; empty if everything is replicated."""
     text = NOTICES[status["data"] is not None, status["files"] is not None]
     return _(text) if text else ""
 
@@ -110,7 +110,7 @@ def join(items: Sequence[str]) -> str:
 
 
 def addresses(status: dict[str, Any]) -> str:
-    """Return the shared addresses without prefix length, joined."""
+    """Return the virtual IPs without prefix length, joined."""
     return join([bare(vip["address"]) for vip in status["virtual_ips"]])
 
 
@@ -168,7 +168,7 @@ def other(status: dict[str, Any]) -> str:
 
 
 def because(status: dict[str, Any]) -> str:
-    """Return since when and why this gateway does what it does; empty outside a cluster."""
+    """Return since when and why this gateway has its role; empty outside a cluster."""
     here = status["node"]
     if status["cluster"] is None:
         return ""
@@ -188,7 +188,7 @@ def path_state(state: str) -> str:
 
 
 def reading(name: str) -> str:
-    """Return the words for what was read on the wire about a shared address."""
+    """Return the label for a virtual IP's probe result."""
     return {
         "held": _("held here"), "answered": _("the other gateway answers"), "silent": _("nobody answers"),
         "blind": _("cannot be told from here"), "no_carrier": _("no cable"),
@@ -197,7 +197,7 @@ def reading(name: str) -> str:
 
 
 def event_kind(kind: str) -> str:
-    """Return what people call a kind of event; one of a later version as well as it can be read."""
+    """Return the label of an event kind; for an unknown kind it is derived from the key."""
     known = {
         "active": _("Became active"), "passive": _("Became passive"), "both_active": _("Both were active"),
         "double": _("Address held twice"), "hold": _("Hold"), "hold_ended": _("End of a hold"), "wait": _("Wait"),
@@ -267,7 +267,7 @@ def _alarm_subject(key: str) -> str:
 
 
 def unprobed(count: int) -> str:
-    """Return what to know of new addresses that were saved without a look at the network."""
+    """Return the warning about new addresses that were saved without a conflict probe."""
     return _("%(n)s of the new addresses were not looked for on the network: there are too many at once. If another "
              "machine has one of them, an alarm will say so.", n=count)
 
@@ -289,19 +289,19 @@ def failover_plan(status: dict[str, Any]) -> list[str]:
 
 def maintenance_plan(status: dict[str, Any]) -> list[str]:
     """Return what switching maintenance on will do."""
-    plan = []
+    steps = []
     if status["node"]["role"] == "active" and status["peer"] is not None:
-        plan.append(_("This gateway hands %(addresses)s over to %(peer)s first.",
+        steps.append(_("This gateway hands %(addresses)s over to %(peer)s first.",
                       addresses=addresses(status), peer=status["peer"]["name"]))
     return [
-        *plan,
+        *steps,
         _("Until maintenance ends, this gateway does not take over. If the other one fails, guests are offline."),
         _("It ends by itself after the time you choose, even after a restart."),
     ]
 
 
 def left(status: dict[str, Any], peer_informed: bool) -> str:
-    """Return what to say after leaving; the status is the one from before."""
+    """Return the message after leaving; ``status`` is from before."""
     if status["cluster"] is None:
         return _("This gateway no longer waits to join. If the other one shows it as its second gateway, choose "
                  "“Replace” there.")
@@ -377,17 +377,17 @@ def rows(settings: dict[str, Any]) -> dict[str, str]:
         lines[_("IP aliases")] = str(len(aliases))
     for route in settings.get("routes", []):
         lines[_("Route to %(network)s", network=route["destination"])] = _("via %(router)s", router=route["via"])
-    for one in settings.get("pppoe", []):
-        text = _("%(user)s on %(port)s", user=one["user"], port=one["port"])
-        lines[_("PPPoE %(name)s", name=one["name"])] = text if one["enabled"] else f"{text}, {_('switched off')}"
-    for one in settings.get("notify", []):
-        label = _("Notification %(name)s", name=one["name"])
-        lines[label] = one["address"] if one["enabled"] else f"{one['address']}, {_('switched off')}"
-    for one in settings.get("interfaces", []):
-        for node_id, addresses in one["addresses"].items():
+    for entry in settings.get("pppoe", []):
+        text = _("%(user)s on %(port)s", user=entry["user"], port=entry["port"])
+        lines[_("PPPoE %(name)s", name=entry["name"])] = text if entry["enabled"] else f"{text}, {_('switched off')}"
+    for entry in settings.get("notify", []):
+        label = _("Notification %(name)s", name=entry["name"])
+        lines[label] = entry["address"] if entry["enabled"] else f"{entry['address']}, {_('switched off')}"
+    for entry in settings.get("interfaces", []):
+        for node_id, addresses in entry["addresses"].items():
             name = names.get(node_id) or _("this gateway")
-            words = [*addresses, *([_("the networks may differ")] if one.get("apart") else [])]
-            lines[_("Own addresses on %(port)s, %(name)s", port=one["port"], name=name)] = ", ".join(words)
+            words = [*addresses, *([_("the networks may differ")] if entry.get("apart") else [])]
+            lines[_("Own addresses on %(port)s, %(name)s", port=entry["port"], name=name)] = ", ".join(words)
     advanced = settings["advanced"]
     lines |= {
         _("Heartbeat interval"): f"{advanced['heartbeat_ms']} ms",
@@ -414,7 +414,7 @@ def _aliases(settings: dict[str, Any]) -> dict[str, str]:
 
 
 def link_name(kind: str) -> str:
-    """Return what people call a kind of link."""
+    """Return the label of a link kind."""
     return {"sync": _("Synchronisation"), "backup": _("Backup"), "service": _("Service network")}.get(kind, kind)
 
 
@@ -429,18 +429,15 @@ def apart(held: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def compare(mine: dict[str, Any], theirs: dict[str, Any]) -> list[tuple[str, str, str]]:
     """Return label, mine and theirs of every line of two revisions; ``–`` where one has no such line."""
-    left, right = ({**rows(each), **_aliases(each)} for each in (mine, theirs))
+    left, right = ({**rows(settings), **_aliases(settings)} for settings in (mine, theirs))
     alike = [label for label in _aliases(mine) if left[label] == right.get(label)]
-    for label in alike:  # a thousand that both have would hide the few that differ
+    for label in alike:  # identical aliases would hide the few that differ
         del left[label], right[label]
     return [(label, left.get(label, "–"), right.get(label, "–")) for label in {**left, **right}]
 
 
-# What is said of the preferred gateway.
-
-
 def describe(status: dict[str, Any]) -> str:
-    """Return which gateway is preferred, and when it takes over again; empty if none is, or nothing is to be said."""
+    """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
     found = status.get("preference")
     if found is None:
         return ""
@@ -457,7 +454,7 @@ def describe(status: dict[str, Any]) -> str:
 
 
 def setting(settings: dict[str, Any]) -> str:
-    """Return the setting in words."""
+    """Return the setting of the preferred gateway as text."""
     advanced = settings["advanced"]
     names = {node["node_id"]: node["name"] for node in settings["nodes"]}
     if not advanced.get("preferred"):
@@ -465,16 +462,13 @@ def setting(settings: dict[str, Any]) -> str:
     return _("%(name)s, after %(n)s min", name=names.get(advanced["preferred"], "?"), n=advanced["preferred_delay_min"])
 
 
-# What is said before an operator ends a gateway's wait for the other one.
-
-
 def possible(status: dict[str, Any]) -> bool:
-    """Return whether this gateway waits for one that is not heard, and an operator may end that."""
+    """Return whether this gateway waits for a silent peer, so that an operator may force a takeover."""
     return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
 
 
 def plan(status: dict[str, Any]) -> list[str]:
-    """Return what it will do, and what it may do harm to."""
+    """Return the steps and risks of a forced takeover."""
     peer, shared = status["peer"]["name"], addresses(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
@@ -491,18 +485,15 @@ def plan(status: dict[str, Any]) -> list[str]:
     ]
 
 
-# Router advertisements in plain words, for the page and for the CLI alike.
-
-
 def kind(word: str) -> str:
-    """Return what guests are told."""
-    return _(KINDS[word]) if word in KINDS else word
+    """Return the description of a router advertisement mode."""
+    return _(_ADVERTISEMENT_MODES[word]) if word in _ADVERTISEMENT_MODES else word
 
 
 def state(port: Mapping[str, Any] | None) -> str:
-    """Return how it stands with a port's advertisements.
+    """Return the state of a port's router advertisements.
 
-    :param port: of the status, ``router_advertisements``; None: this gateway does not have the port.
+    :param port: an entry of the status's ``router_advertisements``; None if this gateway lacks the port.
     """
     if port is None:
         return _("this gateway does not have the port")

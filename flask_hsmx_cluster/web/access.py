@@ -1,4 +1,4 @@
-"""Who may do what: each view declares the permission it needs, and one guard asks the host for it."""
+"""Access control: each view declares the permission it needs, and one guard asks the host for it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .page import json_error
 
 View = TypeVar("View", bound=Callable[..., Any])
 
-#: Longest form of a page, bytes: a pasted list of networks, encoded, and what stands beside it.
+#: Longest form, bytes: an encoded list of networks plus the other fields.
 MAX_FORM = 1024 * 1024
 
 
@@ -28,7 +28,7 @@ def needs(action: Action) -> Callable[[View], View]:
 
 
 def relay(name: str) -> Callable[[View], View]:
-    """Declare a view as the other gateway's endpoint: public, because the agent judges what it relays."""
+    """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
 
     def declare(view: View) -> View:
         view.hsmx_relay = name  # type: ignore[attr-defined]
@@ -38,14 +38,14 @@ def relay(name: str) -> Callable[[View], View]:
 
 
 def is_relay() -> bool:
-    """Tell whether the request is for one of the other gateway's endpoints."""
+    """Return whether the request is for one of the other gateway's endpoints."""
     return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_relay")
 
 
 def monitored(may: Callable[[], bool]) -> Callable[[View], View]:
     """Declare a view that a monitor may ask.
 
-    :param may: tells whether the configuration lets the request in; else who may view the pages may ask.
+    :param may: whether the configuration admits the request; otherwise it needs the ``view`` permission.
     """
 
     def declare(view: View) -> View:
@@ -57,7 +57,7 @@ def monitored(may: Callable[[], bool]) -> Callable[[View], View]:
 
 
 def guard() -> Response | None:
-    """Refuse the request unless the host's permission callable says yes, and what it brings is short enough."""
+    """Refuse the request unless the host permits it and its body is short enough."""
     endpoint = request.endpoint or ""
     view = current_app.view_functions.get(endpoint)
     if is_relay():
@@ -80,6 +80,6 @@ def guard() -> Response | None:
 
 
 def is_short() -> bool:
-    """Tell whether a form may be read at all: whoever gives no length may send without end."""
+    """Return whether the body may be read: one without a stated length could be endless."""
     length = request.content_length
     return length <= MAX_FORM if length is not None else "Transfer-Encoding" not in request.headers

@@ -1,7 +1,7 @@
 """The REST API: the agent's verbs as JSON, under the same permissions as the pages.
 
 A request that changes something must be JSON and carry the header ``X-HSMX-Cluster`` (any value) or a CSRF
-token in ``X-CSRFToken``: another site's page can send neither without being asked by the browser first.
+token in ``X-CSRFToken``: a cross-site page can send neither without a CORS preflight.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from ..settings import model as settings
 from ..settings import rest_input
 from ..verbs import ADMINISTER, BOOLEAN, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
 from .access import needs
-from .host_compatibility import whole
+from .host_compatibility import complete_body
 from .page import call, json_error
 
-#: Longest request, bytes: settings, and what is said of them.
+#: Longest request, bytes: the settings plus the other arguments.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
 _WHOLE = re.compile("-?[0-9]{1,19}")
 _ALIAS_ARGUMENTS = {
@@ -77,15 +77,15 @@ def _reader(verb: Verb) -> Callable[[], Response]:
     return view
 
 
-def _writer(verb: Verb, carry_out: Callable[..., dict[str, Any]]) -> Callable[[], Response]:
+def _writer(verb: Verb, handle: Callable[..., dict[str, Any]]) -> Callable[[], Response]:
     @needs(verb.permission)
     def view() -> Response:
-        if not _sent_on_purpose():
+        if not _passes_csrf_check():
             return json_error(RequestRefused(
                 "The request could have been made by another site.",
                 "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken."), 403)
         try:
-            return jsonify(carry_out(**_arguments(verb.arguments)))
+            return jsonify(handle(**_arguments(verb.arguments)))
         except ClusterError as error:
             return json_error(error, 400 if isinstance(error, _Malformed) else None)
         except RequestEntityTooLarge:
@@ -97,10 +97,10 @@ def _writer(verb: Verb, carry_out: Callable[..., dict[str, Any]]) -> Callable[[]
 
 
 class _Malformed(RequestRefused):
-    """The body is not what this path takes."""
+    """The request body does not fit the verb."""
 
 
-def _sent_on_purpose() -> bool:
+def _passes_csrf_check() -> bool:
     if not request.is_json:
         return False
     if "X-HSMX-Cluster" in request.headers:
@@ -117,7 +117,7 @@ def _sent_on_purpose() -> bool:
 def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     if (request.content_length or 0) > MAX_BODY:
         raise _Malformed(f"The body is longer than {MAX_BODY} bytes.")
-    if (data := whole()) is None:
+    if (data := complete_body()) is None:
         raise _Malformed("The body is shorter than its Content-Length.",
                          "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.")
     try:

@@ -30,7 +30,7 @@ def create_blueprint() -> Blueprint:
     blueprint.url_value_preprocessor(host_compatibility.keep_body)
     blueprint.before_request(access.guard)
     blueprint.before_request(api.check_query)
-    blueprint.after_request(_keep_to_ourselves)
+    blueprint.after_request(_add_security_headers)
     blueprint.context_processor(_template_names)
     for module in (
         views, quarantine_web, files_web, networks_web, interfaces_web, firewall_web, pppoe_web, notify_web,
@@ -40,7 +40,7 @@ def create_blueprint() -> Blueprint:
     return blueprint
 
 
-def _keep_to_ourselves(response: Response) -> Response:
+def _add_security_headers(response: Response) -> Response:
     """Keep pages out of caches and out of other sites' frames, where a click could be lured onto a button."""
     response.headers.setdefault("X-Content-Type-Options", "nosniff")
     response.headers.setdefault("X-Frame-Options", "SAMEORIGIN")

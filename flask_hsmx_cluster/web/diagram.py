@@ -1,4 +1,4 @@
-"""What the drawing of both gateways shows, worked out from the agent's status."""
+"""The model of the cluster diagram, derived from the agent's status."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ..translate import ngettext
 #: Longest name that fits into a box, characters.
 _NAME_MAX = 15
 
-#: The sign drawn for each state, so that colour is never the only one.
+#: The sign drawn for each state, so that colour is never the only cue.
 SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 
 
@@ -22,7 +22,7 @@ def diagram(status: dict[str, Any]) -> dict[str, Any]:
     mine, theirs = _holders(status)
     network = [path for path in paths if path["kind"] in ("service", "ethernet")]
     across = _together(network) if network else _seen(status["virtual_ips"])
-    # A gateway that is off says nothing about the network: the shared addresses tell whether guests have it.
+    # A silent peer says nothing about the network: use the state of the virtual IPs instead.
     silent = across == "down" and peer is not None and peer["role"] == "unknown"
     return {
         "here": _box(here["name"], here["role"], here["health"], here["maintenance_left_s"] is not None, mine),
@@ -39,7 +39,7 @@ def diagram(status: dict[str, Any]) -> dict[str, Any]:
 
 
 def describe(status: dict[str, Any]) -> str:
-    """Return the drawing in words, for those who cannot see it."""
+    """Return the diagram's text alternative."""
     drawn = diagram(status)
     parts = [words.headline(status), words.other(status)]
     parts += [f"{cable['name']}: {words.path_state(cable['state'])}." for cable in drawn["cables"] if cable["present"]]
@@ -47,7 +47,7 @@ def describe(status: dict[str, Any]) -> str:
 
 
 def _holders(status: dict[str, Any]) -> tuple[list[str], list[str]]:
-    """Return the shared addresses that this gateway has, and those that the other one has."""
+    """Return the virtual IPs held by this gateway, and those held by the peer."""
     mine = [words.bare(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
     theirs = [words.bare(vip["address"]) for vip in status["virtual_ips"]
               if not vip["held"] and vip["reading"] == "answered"]
@@ -86,7 +86,7 @@ def _cable(kind: str, paths: Sequence[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _together(paths: Sequence[dict[str, Any]]) -> str:
-    """Return the state that stands for several paths: cut only if all are, working if one is."""
+    """Return the combined state of several paths: up if any is up, down only if all are down."""
     states = {path["state"] for path in paths}
     if "up" in states:
         return "up"
@@ -94,7 +94,7 @@ def _together(paths: Sequence[dict[str, Any]]) -> str:
 
 
 def _seen(virtual_ips: Sequence[dict[str, Any]]) -> str:
-    """Return the service network's state where no heartbeats cross it: what the shared addresses tell."""
+    """Return the service network's state from the virtual IP probes, for when no heartbeats cross it."""
     readings = {vip["reading"] for vip in virtual_ips}
     if readings & {"held", "answered"}:
         return "up"

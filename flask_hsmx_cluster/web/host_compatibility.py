@@ -1,4 +1,4 @@
-"""Gets along with the host's other extensions: shares the request body, exempts the peer's endpoints."""
+"""Compatibility with the host's other extensions: shares the request body, exempts the peer's endpoints."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ def keep_body(endpoint: str | None, values: dict[str, Any] | None) -> None:
     """Read the body before the host's ``before_request`` functions do, and leave them a copy."""
     if request.method != "POST" or not (is_relay() or is_short()):
         return
-    with suppress(ClientDisconnected, RequestEntityTooLarge):  # the view says so, in its own form
+    with suppress(ClientDisconnected, RequestEntityTooLarge):  # the view reports these in its own format
         if is_relay() and "stream" not in vars(request):
             # The host's MAX_CONTENT_LENGTH is for its users. One byte more shows that a message is too long.
             request.stream = get_input_stream(request.environ, max_content_length=MAX_MESSAGE + 1)
         request.stream = BytesIO(request.get_data())
 
 
-def whole() -> bytes | None:
-    """Return the body; None if less is there than was announced, which must not pass for "no arguments"."""
+def complete_body() -> bytes | None:
+    """Return the body; None if it is truncated, which must not be taken for "no arguments"."""
     try:
         data = request.get_data()
     except ClientDisconnected:
@@ -34,20 +34,17 @@ def whole() -> bytes | None:
     return data if len(data) >= (request.content_length or 0) else None
 
 
-# What a host's other extensions demand of browsers, and the other gateway cannot give.
-
-
 def exempt_peer(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Exempt the view that is asked for. Done just before their checks: a host sets up its extensions in any order."""
+    """Exempt the view from checks meant for browsers. Done per request: hosts set up extensions in any order."""
     view = current_app.view_functions.get(endpoint or "")
     if view is None:
         return
-    # Flask-WTF's CSRFProtect would refuse the REST API, too. Our views see to CSRF themselves.
+    # Flask-WTF's CSRFProtect would refuse the REST API, too. Our views check CSRF themselves.
     if (protection := current_app.extensions.get("csrf")) is not None:
         protection.exempt(view)
     if not is_relay():
         return
-    # What Flask-Talisman's decorator does. Messages are sealed, and the agent follows no redirect.
+    # Same as Flask-Talisman's decorator. Messages are encrypted, and the agent follows no redirect.
     vars(view).setdefault("talisman_view_options", {"force_https": False})
     # The agent limits their rate itself. Flask-Limiter keeps a set here; its old versions the one limiter.
     limiters = current_app.extensions.get("limiter", set())

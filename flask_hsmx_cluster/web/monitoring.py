@@ -1,4 +1,7 @@
-"""``/metrics`` in Prometheus's text format 0.0.4, ``/health`` and ``/role``."""
+"""``/metrics`` in Prometheus's text format 0.0.4, ``/health`` and ``/role``.
+
+Monitors have no session: they send the configured token, unless the host has made health and role public.
+"""
 
 from __future__ import annotations
 
@@ -15,24 +18,24 @@ from ..extension import state
 from .access import monitored
 from .page import wants_json
 
-#: Of the content.
+#: Content type of ``/metrics``.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _PREFIX = "hsmx_cluster_"
 _ROLES = ("active", "passive", "standalone")
 Sample = tuple[dict[str, Any], float | int | None]
 _PLAIN = "text/plain; charset=utf-8"
-#: Anybody may ask for health and role, if the host says so: the agent is asked once in this time, s. A flood of
-#: them must leave room for the operator.
+#: Cache time of health and role, s. These endpoints may be public, and a flood of requests
+#: must not lock out the operator.
 FRESH_S = 0.5
-_KEPT = "hsmx_cluster_monitor"
-_asking = threading.Lock()
+_CACHE_KEY = "hsmx_cluster_monitor"
+_cache_lock = threading.Lock()
 
 
-def text(status: Mapping[str, Any]) -> str:
-    """Return the metrics of an answer to ``status``. What is not known is left out."""
+def metrics_text(status: Mapping[str, Any]) -> str:
+    """Return the metrics of an answer to ``status``. Unknown values are left out."""
     lines: list[str] = []
     for name, kind, words, samples in _metrics(status):
-        # By their labels: two alarms can have one key, and Prometheus takes no series twice.
+        # Deduplicate by labels: two alarms can share a key, and Prometheus rejects duplicate series.
         known = {_labels(labels): value for labels, value in samples if value is not None}
         if known:
             lines += [f"# HELP {_PREFIX}{name} {words}", f"# TYPE {_PREFIX}{name} {kind}"]
@@ -59,15 +62,15 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
         ({}, _seconds(peer and peer["heard_ms"]))
     ]
     yield "alarms", "gauge", "Alarms at present, by severity.", [
-        ({"severity": severity}, sum(one["severity"] == severity for one in status["alarms"]))
+        ({"severity": severity}, sum(alarm["severity"] == severity for alarm in status["alarms"]))
         for severity in ("warning", "critical")
     ]
     yield "alarm", "gauge", "Each alarm at present.", [
-        ({"key": one["key"], "severity": one["severity"]}, 1) for one in status["alarms"]
+        ({"key": alarm["key"], "severity": alarm["severity"]}, 1) for alarm in status["alarms"]
     ]
     yield from _paths(status["paths"])
     yield "virtual_ip_held", "gauge", "Whether this gateway holds a virtual IP.", [
-        ({"address": one["address"], "port": one["port"]}, int(one["held"])) for one in status["virtual_ips"]
+        ({"address": vip["address"], "port": vip["port"]}, int(vip["held"])) for vip in status["virtual_ips"]
     ]
     yield from _data(status["data"] or {})
     yield from _jobs(status["jobs"])
@@ -75,8 +78,8 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
         ({"what": what}, count) for what, count in sorted(status["counters"].items())
     ]
     yield "certificate_expires_timestamp_seconds", "gauge", "When a gateway's certificate ends, s since 1970.", [
-        ({"gateway": one["name"]}, one["certificate"]["not_after"])
-        for one in (status.get("renewal") or {"gateways": ()})["gateways"] if one.get("certificate")
+        ({"gateway": gateway["name"]}, gateway["certificate"]["not_after"])
+        for gateway in (status.get("renewal") or {"gateways": ()})["gateways"] if gateway.get("certificate")
     ]
     arbiter = status.get("arbiter")
     yield "arbiter_answers", "gauge", "Whether the arbiter answers this gateway.", [
@@ -86,26 +89,26 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
         ({}, int(arbiter["word"] == "granted") if arbiter else None)
     ]
     yield "notifications_waiting", "gauge", "Notifications that wait to be sent.", [
-        ({"target": one["name"]}, one["waiting"]) for one in status.get("notify") or []
+        ({"target": target["name"]}, target["waiting"]) for target in status.get("notify") or []
     ]
     yield "notifications_failing", "gauge", "Attempts in a row that have failed.", [
-        ({"target": one["name"]}, one["failures"]) for one in status.get("notify") or []
+        ({"target": target["name"]}, target["failures"]) for target in status.get("notify") or []
     ]
 
 
 def _paths(paths: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[Sample]]]:
-    named = [({"path": one["name"]}, one) for one in paths]
+    named = [({"path": path["name"]}, path) for path in paths]
     yield "path_up", "gauge", "Whether heartbeats come over a path.", [
-        (label, int(one["state"] == "up")) for label, one in named
+        (label, int(path["state"] == "up")) for label, path in named
     ]
     yield "path_heard_seconds", "gauge", "Since the last heartbeat over a path, s.", [
-        (label, _seconds(one["heard_ms"])) for label, one in named
+        (label, _seconds(path["heard_ms"])) for label, path in named
     ]
     yield "path_rtt_seconds", "gauge", "Round trip over a path, s.", [
-        (label, _seconds(one["rtt_ms"])) for label, one in named
+        (label, _seconds(path["rtt_ms"])) for label, path in named
     ]
     yield "path_loss_ratio", "gauge", "Heartbeats lost over a path, 0 to 1.", [
-        (label, float(one["loss_percent"]) / 100) for label, one in named
+        (label, float(path["loss_percent"]) / 100) for label, path in named
     ]
 
 
@@ -131,24 +134,24 @@ def _data(data: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]
         ({}, int(bool(follower["streaming"])) if "streaming" in follower else None)
     ]
     yield "quarantine_waiting", "gauge", "Changes that wait in quarantine.", [
-        ({"gateway": one["name"]}, one["waiting"]) for one in data.get("quarantine") or []
+        ({"gateway": gateway["name"]}, gateway["waiting"]) for gateway in data.get("quarantine") or []
     ]
 
 
 def _jobs(jobs: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[Sample]]]:
     yield "job_last_run_seconds", "gauge", "Since a job of the agent began last, s.", [
-        ({"job": one["name"]}, one["last_run_s"]) for one in jobs
+        ({"job": job["name"]}, job["last_run_s"]) for job in jobs
     ]
     yield "job_took_seconds", "gauge", "How long its last run took, s.", [
-        ({"job": one["name"]}, _seconds(one["took_ms"])) for one in jobs
+        ({"job": job["name"]}, _seconds(job["took_ms"])) for job in jobs
     ]
     yield "job_failed", "gauge", "Whether its last run has failed.", [
-        ({"job": one["name"]}, int(str(one["result"]).startswith("failed"))) for one in jobs
+        ({"job": job["name"]}, int(str(job["result"]).startswith("failed"))) for job in jobs
     ]
 
 
 def _number(value: float) -> str:
-    """Return a value with the 15 digits that a float is sure of: more would show the noise of a division."""
+    """Format a value with 15 significant digits: more would show rounding noise."""
     return f"{value:.15g}" if isinstance(value, float) else str(int(value))
 
 
@@ -165,10 +168,6 @@ def _labels(labels: Mapping[str, Any]) -> str:
     return "{" + ",".join(f'{key}="{value}"' for key, value in escaped.items()) + "}"
 
 
-# What monitors and load balancers ask: ``/metrics``, ``/health`` and ``/role``.
-# They have no session: a token from the configuration, or the host's word that anybody may ask, stands in for one.
-
-
 def register(blueprint: Blueprint) -> None:
     """Add the endpoints."""
     blueprint.add_url_rule("/metrics", view_func=metrics)
@@ -177,7 +176,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _has_token() -> bool:
-    """Tell whether the request carries the configured token."""
+    """Return whether the request carries the configured token."""
     wanted = state().config.metrics_token
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     given = scheme.lower() == "bearer" and hmac.compare_digest(token.strip().encode(), wanted.encode())
@@ -192,7 +191,7 @@ def _is_public() -> bool:
 def metrics() -> Response:
     """Return this gateway's metrics; 503 without an agent."""
     try:
-        return Response(text(state().call("status")), content_type=CONTENT_TYPE)
+        return Response(metrics_text(state().call("status")), content_type=CONTENT_TYPE)
     except ClusterError as error:
         return Response(f"# {error.message}\n", 503, content_type=CONTENT_TYPE)
 
@@ -205,7 +204,7 @@ def health() -> Response:
         return _answer(503, "unhealthy", healthy=False, why="the agent does not answer")
     why = "the cluster settings are not in force" if node["phase"] == "out_of_force" else ""
     if node["health"]:
-        why = "; ".join(str(one["text"]) for one in node["health"])
+        why = "; ".join(str(problem["text"]) for problem in node["health"])
     return _answer(503 if why else 200, "unhealthy" if why else "healthy", healthy=not why, why=why)
 
 
@@ -218,22 +217,22 @@ def role() -> Response:
 
 
 def _node() -> dict[str, Any] | None:
-    """Return what the status says of this gateway, as it was a moment ago at most; None without an agent."""
+    """Return the cached ``node`` part of the status; None without an agent."""
     kept = current_app.extensions
-    with _asking:
-        at, node = kept.get(_KEPT, (float("-inf"), None))
+    with _cache_lock:
+        at, node = kept.get(_CACHE_KEY, (float("-inf"), None))
         if time.monotonic() - at >= FRESH_S:
             try:
                 node = state().call("status")["node"]
             except ClusterError:
                 node = None
-            kept[_KEPT] = time.monotonic(), node
+            kept[_CACHE_KEY] = time.monotonic(), node
         found: dict[str, Any] | None = node
         return found
 
 
 def _answer(code: int, word: str, **content: Any) -> Response:
-    """Return a word, or JSON for who asks for it. Who is not known learns no more than that."""
+    """Return a word, or JSON on request. Anonymous callers learn nothing more."""
     if wants_json():
         response = jsonify(content)
         response.status_code = code

@@ -23,7 +23,7 @@ ANY: Schema = {}
 
 
 def maybe(schema: Schema) -> Schema:
-    """Return the schema of what may be null."""
+    """Return the schema of a nullable value."""
     return {"anyOf": [schema, {"type": "null"}]}
 
 
@@ -195,7 +195,7 @@ _TOO_LONG = {"413": "The body is far too long, or its length is not stated."}
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the request."""
+    """Add the route."""
     blueprint.add_url_rule("/api/openapi.json", "api_get_openapi", openapi, methods=["GET"])
 
 

@@ -1,7 +1,7 @@
 """The two public endpoints, through which the other gateway's agent reaches this one's.
 
-The web app understands nothing of what passes: it hands opaque bytes to the agent, which alone has the keys.
-Whatever is wrong is answered with a status and no text.
+The web app relays opaque bytes to the agent, which alone has the keys.
+Errors are answered with a status code and an empty body.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _by_address(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Let the other gateway in although it asks for an address.
+    """Route the peer's requests although their Host header is an IP address.
 
-    That need not be among the host's TRUSTED_HOSTS. Before Flask 3.1 nothing else than SERVER_NAME was answered.
+    The address may be missing from TRUSTED_HOSTS. Before Flask 3.1 only SERVER_NAME was answered.
     """
     if request.routing_exception is None or request.method != "POST":
         return
@@ -61,7 +61,7 @@ def _relayed(verb: str, arguments: dict[str, str]) -> Response:
         return _empty(415)
     if (request.content_length or 0) > MAX_MESSAGE:
         return _empty(413)
-    message = host_compatibility.whole()
+    message = host_compatibility.complete_body()
     if not message:
         return _empty(400)
     if len(message) > MAX_MESSAGE:

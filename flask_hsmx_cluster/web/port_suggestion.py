@@ -1,4 +1,4 @@
-"""Which network port the operator probably means: the one through which this page was reached."""
+"""Suggests a network port for a new cluster: the one through which the page was reached."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from flask import request
 
-from ..settings.model import Address, Interface
+from ..settings.values import Address, Interface
 from ..translate import gettext as _
 
 
@@ -22,9 +22,9 @@ class Proposal:
 
 
 def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
-    """Return the port through which the present request came, or None if it cannot be told.
+    """Return the port through which the present request came, or None if that is unknown.
 
-    The address in the browser's address bar is asked first, then the socket's own address, then whose network
+    The Host header is tried first, then the socket's local address, then the network that
     the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
     """
     own = [(port["name"], _interface(text)) for port in ports for text in port["addresses"]]

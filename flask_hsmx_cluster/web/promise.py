@@ -15,7 +15,7 @@ from .page import Answer, json_error
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the page and the request."""
+    """Add the page and the REST route."""
     blueprint.add_url_rule("/promise", "promise", page)
     blueprint.add_url_rule("/api/promise", "api_get_promise", api)
 

@@ -1,4 +1,4 @@
-"""A write of the host's that the guard refused, as this gateway stands by: a page with the way to the active one."""
+"""The response to a write that the write fence refused on a passive gateway: it links to the active gateway."""
 
 from __future__ import annotations
 
@@ -18,29 +18,29 @@ from .page import http_status, json_error, wants_json
 
 log = logging.getLogger(__name__)
 
-#: How the guard's errors are told from others: their SQLSTATE, and how their message begins.
+#: The write fence's errors are recognised by their SQLSTATE and message prefix.
 SQLSTATE = "25006"
-GUARD_SAYS = "This gateway is not the active one"
+MESSAGE_PREFIX = "This gateway is not the active one"
 
 ErrorHandler = Callable[[Any], Any]
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, is the guard's."""
+    """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, comes from the write fence."""
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
-    return code == SQLSTATE and str(original).startswith(GUARD_SAYS)
+    return code == SQLSTATE and str(original).startswith(MESSAGE_PREFIX)
 
 
 def refused_write(error: BaseException) -> Response | None:
-    """Return the answer to a request whose write the guard refused; None if the error is another one.
+    """Return the response to a write that the write fence refused; None for any other error.
 
     The host's session is rolled back: PostgreSQL has ended its transaction, and the host's layout may want to read.
     """
     if not is_refusal(error):
         return None
     _roll_back()
-    refused = _in_words()
+    refused = _not_active_error()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
     if request.is_json or wants_json() or _is_resource():
         answer = json_error(refused)
@@ -65,17 +65,17 @@ def register(app: Flask) -> None:
     for kind in _kinds():
         if kind not in app.error_handler_spec[None][None]:
             app.register_error_handler(kind, handle)
-    request_started.connect(_have_last_word, app)
+    request_started.connect(_wrap_error_handling, app)
 
 
-def _have_last_word(app: Flask, **_extra: Any) -> None:
-    """Wrap the app's handling of errors; not before a request, as an ``Api`` that is made after us wraps it, too."""
-    if not isinstance(app.handle_user_exception, _LastWord):
-        app.handle_user_exception = _LastWord(app.handle_user_exception)  # type: ignore[method-assign, assignment]
+def _wrap_error_handling(app: Flask, **_extra: Any) -> None:
+    """Wrap the app's error handling at request time, because an ``Api`` created after ``init_app`` wraps it, too."""
+    if not isinstance(app.handle_user_exception, _FallbackHandler):
+        app.handle_user_exception = _FallbackHandler(app.handle_user_exception)  # type: ignore[method-assign, assignment]
 
 
-class _LastWord:
-    """Replaces the 500 that is made of a refused write where the app's handlers are not asked.
+class _FallbackHandler:
+    """Replaces the 500 response to a refused write if the app's error handlers were bypassed.
 
     Flask-RESTful and Flask-RESTX do so for their resources, and so does a blueprint's handler of all exceptions.
     """
@@ -92,7 +92,7 @@ class _LastWord:
 
 
 def _host_expects(error: Exception) -> bool:
-    """Tell whether the answer was a considered one: no blueprint's handler of all exceptions got the error first."""
+    """Return whether the host handled the error on purpose, and not in a blueprint's catch-all handler."""
     for name in request.blueprints:
         handlers = current_app.error_handler_spec[name][None]
         if kind := next((kind for kind in type(error).__mro__ if kind in handlers), None):
@@ -101,7 +101,7 @@ def _host_expects(error: Exception) -> bool:
 
 
 def _is_resource() -> bool:
-    """Tell whether the view is a ``Resource`` of Flask-RESTful or Flask-RESTX, whose callers are programs."""
+    """Return whether the view is a ``Resource`` of Flask-RESTful or Flask-RESTX, whose callers are programs."""
     view = current_app.view_functions.get(request.endpoint or "")
     return hasattr(getattr(view, "view_class", None), "representations")
 
@@ -132,7 +132,7 @@ def _roll_back() -> None:
         log.warning("The session of a refused write cannot be rolled back: %s", error)
 
 
-def _in_words() -> NotActive:
+def _not_active_error() -> NotActive:
     try:
         status = state().call("status")
     except ClusterError:
@@ -158,7 +158,7 @@ def _page(refused: NotActive) -> str:
     layout = state().config.base_template
     try:
         return render_template("hsmx_cluster/not_active.html", hsmx_base=layout, **context)
-    except Exception:  # the host's layout is any code, and may write, too
+    except Exception:  # the host's layout may fail in any way, and may itself write
         log.warning("%s cannot be shown around the page of a refused write", layout, exc_info=True)
         return render_template("hsmx_cluster/not_active.html", hsmx_base="hsmx_cluster/base.html", **context)
 

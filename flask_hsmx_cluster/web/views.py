@@ -21,7 +21,7 @@ from .form_fields import Ports
 from .page import FLASH, Answer, call, demand, http_status, json_error, page, say_saved, status_context, wants_json
 from .port_suggestion import proposed_port
 
-#: Parts of the status that the page renews every second, each a template in ``parts/``.
+#: Parts of the status that the page refreshes every second, each a template in ``parts/``.
 PARTS = (
     "headline", "alarms", "diagram", "readiness", "virtual_ips", "paths", "data", "files", "services", "actions",
     "notices", "inside", "plan_failover", "plan_maintenance", "plan_leave",
@@ -52,11 +52,11 @@ def register(blueprint: Blueprint) -> None:
         ("/replace", replace, "POST"),
         ("/conflict", conflict_page, "GET"),
         ("/conflict", resolve_conflict, "POST"),
+        ("/take-over", take_over_page, "GET"),
+        ("/take-over", take_over, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     blueprint.register_error_handler(ClusterError, problem)
-    blueprint.add_url_rule("/take-over", "take_over_page", take_over_page, methods=["GET"])
-    blueprint.add_url_rule("/take-over", "take_over", take_over, methods=["POST"])
 
 
 def problem(error: ClusterError) -> Answer:
@@ -114,6 +114,7 @@ def save() -> Answer:
         return _settings_page(form, status, held, code=409, overtaken=_overtaken(form, held))
     wanted = _typed_settings(form, held, ports)
     try:
+        # The agent checks again, but it first waits for the peer, and its other refusals carry no warnings.
         if form.attach(rules.check(settings.from_dict(wanted), {held["node_id"]: ports})):
             return _settings_page(form, status, held, code=422)
         if request.form.get("action") == "check":
@@ -128,7 +129,7 @@ def save() -> Answer:
         form.attach([Finding(error.code, error.message, error.remedy)])
         return _settings_page(form, status, held, code=http_status(error))
     say_saved(answer, bool(form.peer_id))
-    if wanted.get("interfaces") != held["settings"].get("interfaces"):  # then say what the kernels have of it
+    if wanted.get("interfaces") != held["settings"].get("interfaces"):  # show the addresses as the kernels have them
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
     return redirect(url_for(".index"), 303)
 
@@ -147,7 +148,7 @@ def _settings_page(
 def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[tuple[str, str, str]]:
     """Return what differs between the form and the settings that somebody saved meanwhile.
 
-    The form is then based on the present revision: saving again is a decision made with open eyes.
+    The form is then based on the present revision: saving again overwrites it knowingly.
     """
     form.base_revision.data = str(held["revision"])
     typed = _typed_settings(form, held, web_page.ports())
@@ -155,7 +156,7 @@ def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[tuple[str
 
 
 def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> dict[str, Any]:
-    """Return what was typed, with what stands on another page."""
+    """Return the form's settings, merged with those that other pages edit."""
     present = held["settings"]
     return {
         **form.to_settings(present["cluster_id"], present["nodes"]), **networks_edit.kept(present),
@@ -164,7 +165,7 @@ def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports
 
 
 def _fetch_into(form: forms.SettingsForm, ports: Ports) -> list[Finding]:
-    """Fill the other column; return what could not be filled, in words."""
+    """Fill the peer's column; return findings for the ports that could not be matched."""
     try:
         theirs = call("peer_ports")["ports"]
     except ClusterError as error:
@@ -210,7 +211,7 @@ def _parts(status: dict[str, Any]) -> dict[str, str]:
 def peer_ports() -> Answer:
     """Return the other gateway's ports, matched by name with this gateway's.
 
-    The query may name addresses of this gateway by port: those beside which the others are to stand.
+    The query may give this gateway's address for each port, to select the matching address of the peer.
     """
     theirs = call("peer_ports")
     ports = web_page.ports()
@@ -305,7 +306,7 @@ def _pairing_page(answer: dict[str, Any]) -> Answer:
 
 
 def _own_address() -> str:
-    """Return this gateway's synchronisation address, at which the other one will ask."""
+    """Return this gateway's synchronisation address, to which the peer will connect."""
     held = call("settings")
     for link in held["settings"]["links"]:
         if link["kind"] == "sync" and held["node_id"] in link["ends"]:
@@ -453,6 +454,23 @@ def resolve_conflict() -> Answer:
     return redirect(url_for(".index"), 303)
 
 
+@needs("administer")
+def take_over_page() -> Answer:
+    """Show the risks of a forced takeover."""
+    return page("take_over", form=forms.TakeOverForm(formdata=None), **status_context(call("status")))
+
+
+@needs("administer")
+def take_over() -> Answer:
+    """End the wait for a silent peer, and take over."""
+    form = forms.TakeOverForm()
+    if not form.validate_on_submit():
+        return page("take_over", form=form, **status_context(call("status"))), 422
+    call("take_over", by=form.by.data)
+    flash(_("This gateway takes the virtual IPs now."), FLASH)
+    return redirect(url_for(".index"), 303)
+
+
 # ---- shared ----
 
 
@@ -462,23 +480,3 @@ def _formed() -> bool:
 
 def _peer_id(held: dict[str, Any]) -> str:
     return next((str(node["node_id"]) for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"]), "")
-
-
-# The page on which an operator ends this gateway's wait for the other one.
-
-
-@needs("administer")
-def take_over_page() -> Answer:
-    """Say what taking over may do."""
-    return page("take_over", form=forms.TakeOverForm(formdata=None), **status_context(call("status")))
-
-
-@needs("administer")
-def take_over() -> Answer:
-    """Take over."""
-    form = forms.TakeOverForm()
-    if not form.validate_on_submit():
-        return page("take_over", form=form, **status_context(call("status"))), 422
-    call("take_over", by=form.by.data)
-    flash(_("This gateway takes the virtual IPs now."), FLASH)
-    return redirect(url_for(".index"), 303)

@@ -47,7 +47,7 @@ class Installation:
         self._register(released)
 
     def install(self, source: Path) -> None:
-        """Replace the package's files under the feet of whatever runs, as pip does."""
+        """Replace the package's files while processes are running, as pip does."""
         compileall.compile_dir(source / PACKAGE, quiet=1)
         shutil.rmtree(self._directory / PACKAGE)
         shutil.copytree(source / PACKAGE, self._directory / PACKAGE)

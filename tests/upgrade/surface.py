@@ -1,4 +1,4 @@
-"""What a release promises, a line for each fact: public names, and bytes that gateways of two versions compute alike.
+"""A release's compatibility surface, one fact a line: public names, and bytes that all versions must compute alike.
 
 ``python -m tests.upgrade.surface`` prints it for the source tree in which it runs. A release is recorded once, from its
 own tree: see :mod:`.test_surface`.
@@ -126,22 +126,22 @@ def _class(where: str, kind: type) -> Lines:
 def _function(where: str, function: Any) -> Lines:
     """A new parameter is an addition, unless callers have to give it."""
     parameters = inspect.signature(function).parameters.values()
-    needed = [one for one in parameters if one.default is one.empty and not str(one).startswith("*")]
-    yield f"{where}() needs", ", ".join(one.name for one in needed)
-    for place, one in enumerate(parameters):
-        by_name = one.kind is one.KEYWORD_ONLY
-        default = "" if one.default is one.empty else f" = {re.sub(' at 0x[0-9a-f]+', '', repr(one.default))}"
-        yield f"{where}({one.name})", f"{'by name' if by_name else place}{default}"
+    needed = [param for param in parameters if param.default is param.empty and not str(param).startswith("*")]
+    yield f"{where}() needs", ", ".join(param.name for param in needed)
+    for place, param in enumerate(parameters):
+        by_name = param.kind is param.KEYWORD_ONLY
+        default = "" if param.default is param.empty else f" = {re.sub(' at 0x[0-9a-f]+', '', repr(param.default))}"
+        yield f"{where}({param.name})", f"{'by name' if by_name else place}{default}"
 
 
 def _programs() -> Lines:
     """An agent that is still the old one starts these from disk."""
-    for one in pkgutil.walk_packages([str(PACKAGE)], "flask_hsmx_cluster."):
-        source = PACKAGE.parent / (one.name.replace(".", "/") + ".py")
-        if one.name.endswith(".__main__"):
-            yield f"python -m {one.name.removesuffix('.__main__')}", "program"
+    for module in pkgutil.walk_packages([str(PACKAGE)], "flask_hsmx_cluster."):
+        source = PACKAGE.parent / (module.name.replace(".", "/") + ".py")
+        if module.name.endswith(".__main__"):
+            yield f"python -m {module.name.removesuffix('.__main__')}", "program"
         elif source.exists() and '__name__ == "__main__"' in source.read_text():
-            yield f"python -m {one.name}", "program"
+            yield f"python -m {module.name}", "program"
     for path in PACKAGE.glob("**/*.service"):
         yield f"file {path.relative_to(PACKAGE.parent)}", "systemd unit"
 
@@ -153,13 +153,13 @@ def _commands(group: click.Group = cluster, before: str = "flask cluster") -> Li
     for name, command in group.commands.items():
         words = f"{before} {name}"
         yield words, "command"
-        for one in command.params:
-            for flag in (*one.opts, *one.secondary_opts):
-                kind = "flag" if isinstance(one, click.Option) and one.is_flag else one.type.name
-                many = one.multiple or one.nargs < 0
-                yield f"{words} {flag}", f"{kind}{' many' * many}{' required' * one.required}"
-            for choice in getattr(one.type, "choices", ()):
-                yield f"{words} {one.opts[0]}={choice}", "choice"
+        for parameter in command.params:
+            for flag in (*parameter.opts, *parameter.secondary_opts):
+                kind = "flag" if isinstance(parameter, click.Option) and parameter.is_flag else parameter.type.name
+                many = parameter.multiple or parameter.nargs < 0
+                yield f"{words} {flag}", f"{kind}{' many' * many}{' required' * parameter.required}"
+            for choice in getattr(parameter.type, "choices", ()):
+                yield f"{words} {parameter.opts[0]}={choice}", "choice"
         if isinstance(command, click.Group):
             yield from _commands(command, words)
 
@@ -171,8 +171,8 @@ def _configuration() -> Lines:
 
 def _flat(name: str, value: Any) -> Lines:
     if isinstance(value, dict):
-        for key, one in value.items():
-            yield from _flat(f"{name}.{key}", one)
+        for key, item in value.items():
+            yield from _flat(f"{name}.{key}", item)
     else:
         yield name, value
 
@@ -198,26 +198,26 @@ def _web() -> Lines:
 def _rest() -> Lines:
     document = _app().test_client().get("/network/cluster/api/openapi.json").json
     assert document is not None
-    for name, one in document["components"]["schemas"].items():
-        yield from _schema(f"REST {name}", one)
+    for name, spec in document["components"]["schemas"].items():
+        yield from _schema(f"REST {name}", spec)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             words = f"REST {method.upper()} {path}"
             yield words, operation["x-permission"]
-            for one in operation["parameters"]:
-                needed = " required" * one.get("required", False)
-                yield f"{words} {one['in']} {one['name']}", f"{_type(one['schema'])}{needed}"
+            for spec in operation["parameters"]:
+                needed = " required" * spec.get("required", False)
+                yield f"{words} {spec['in']} {spec['name']}", f"{_type(spec['schema'])}{needed}"
             if "requestBody" in operation:
                 body = operation["requestBody"]["content"]["application/json"]["schema"]
                 yield f"{words} needs", ", ".join(body["required"])
                 yield from _schema(f"{words} takes", body)
-            for kind, one in operation["responses"]["200"]["content"].items():
-                yield from _schema(f"{words} answers {kind}", one["schema"])
+            for kind, spec in operation["responses"]["200"]["content"].items():
+                yield from _schema(f"{words} answers {kind}", spec["schema"])
 
 
-def _schema(where: str, one: dict[str, Any]) -> Lines:
-    yield where, _type(one)
-    for form in (one, *one.get("anyOf", ())):
+def _schema(where: str, spec: dict[str, Any]) -> Lines:
+    yield where, _type(spec)
+    for form in (spec, *spec.get("anyOf", ())):
         for name, inner in form.get("properties", {}).items():
             yield from _schema(f"{where}.{name}", inner)
         if "items" in form:
@@ -226,8 +226,8 @@ def _schema(where: str, one: dict[str, Any]) -> Lines:
             yield f"{where}={word}", "word"
 
 
-def _type(one: dict[str, Any]) -> str:
-    return one.get("type") or one.get("$ref") or " or ".join(_type(form) for form in one.get("anyOf", ())) or "any"
+def _type(spec: dict[str, Any]) -> str:
+    return spec.get("type") or spec.get("$ref") or " or ".join(_type(form) for form in spec.get("anyOf", ())) or "any"
 
 
 def _templates() -> Lines:
@@ -279,8 +279,8 @@ def _control() -> Lines:
     """A web app may be of another version than its agent until it is restarted."""
     for name, verb in VERBS.items():
         yield f"verb {name}", "changes" if verb.changes else "shows"
-        for argument, one in verb.arguments.items():
-            yield f"verb {name} {argument}", "required" if one.required else "optional"
+        for argument, spec in verb.arguments.items():
+            yield f"verb {name} {argument}", "required" if spec.required else "optional"
 
 
 def _stored() -> Lines:
@@ -302,8 +302,8 @@ def _settings() -> Lines:
         yield f"settings {name} signed", revision.to_dict()
         yield f"settings {name} digest", revision.digest
         heads = Heads(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
-        told = json.dumps(offer(heads).to_dict(), sort_keys=True)
-        yield f"settings {name} offer", hashlib.sha256(told.encode()).hexdigest()
+        offered = json.dumps(offer(heads).to_dict(), sort_keys=True)
+        yield f"settings {name} offer", hashlib.sha256(offered.encode()).hexdigest()
 
 
 def examples() -> dict[str, Settings]:
@@ -353,8 +353,8 @@ def _messages() -> Lines:
     challenges = mock.Mock(draw=lambda: b"12345678")
     ends = [datagram.Codec(b"cluster1", own, other, {7: KEY.secret}, 7, own[:8], challenges)
             for own, other in ((b"A" * 16, b"B" * 16), (b"B" * 16, b"A" * 16))]  # fmt: skip
-    for number, one in enumerate((*ends, *ends)):
-        data = one.encode(beat, 1, 100.0 + number / 1000)
+    for number, sample in enumerate((*ends, *ends)):
+        data = sample.encode(beat, 1, 100.0 + number / 1000)
         ends[1 - number % 2].decode(data, 1, 100.0 + number / 1000)
         yield f"heartbeat {number}", data.hex()
     with mock.patch("os.urandom", lambda size: bytes(range(size))):

@@ -132,9 +132,9 @@ class FakeAgent:
 
     def _advertised(self, held: bool) -> list[Json]:
         return [
-            {"port": one["port"], "address": "fe80::5", "networks": [], "since_s": 7200.0 if held else None,
+            {"port": network["port"], "address": "fe80::5", "networks": [], "since_s": 7200.0 if held else None,
              "last_s": 64.0 if held else None, "problem": "", "other_routers": []}
-            for one in (self.settings or {}).get("networks", []) if one.get("advertise")
+            for network in (self.settings or {}).get("networks", []) if network.get("advertise")
         ]
 
     def _path(self, link: Json) -> Json:
@@ -176,16 +176,16 @@ class FakeAgent:
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
         some = services(firmwares, **self.file_ports)
-        found = rules_for(some, [Peer(ip_address(one)) for one in peers] or known)
+        found = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
         return {
-            "rules": [one.as_dict() for one in found],
-            "services": [one.as_dict() for one in some],
+            "rules": [rule.as_dict() for rule in found],
+            "services": [service.as_dict() for service in some],
             "nftables": firewall_rules.nftables(found),
             "iptables": firewall_rules.iptables(found),
             "firmware": "5.2.03",
             "peer_firmware": firmwares[1] if self.peer else "",
             "closes": self.firewall_closes,
-            "findings": [one.as_dict() for one in self.findings],
+            "findings": [finding.as_dict() for finding in self.findings],
             "table": "off",
         }
 
@@ -301,7 +301,7 @@ class FakeAgent:
         return {"sets": self.aside[self._gateway(node)], "database": "hsmx", "node": node or OWN_ID}
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        (gone,) = [one for one in self.aside[self._gateway(node)] if one["name"] == name]
+        (gone,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
         self.aside[node or OWN_ID].remove(gone)
         return gone
 
@@ -345,7 +345,7 @@ class FakeAgent:
         return {"begun": True}
 
     def verb_files_allow(self, tree: str) -> Json:
-        return {"allowed": sum(one["asks"] for one in (self.files or {"trees": ()})["trees"] if one["name"] == tree)}
+        return {"allowed": sum(item["asks"] for item in (self.files or {"trees": ()})["trees"] if item["name"] == tree)}
 
     def verb_pppoe(self, name: str, connect: bool) -> Json:
         return {"name": name, "connect": connect}
@@ -426,12 +426,12 @@ def files_tree(state: str, **changes: Any) -> Json:
             "remedy": "", "aside": "", "last": None, **changes}  # fmt: skip
 
 
-def files(one: Json, role: str = "passive", **changes: Any) -> Json:
-    return {"role": role, "way": "ssh", "problem": "", "remedy": "", "progress": None, "trees": [one], **changes}
+def files(entry: Json, role: str = "passive", **changes: Any) -> Json:
+    return {"role": role, "way": "ssh", "problem": "", "remedy": "", "progress": None, "trees": [entry], **changes}
 
 
 def put_aside(stamp: str = "", **changes: Any) -> Json:
-    """Return one set of what was put aside, as the agent tells it."""
+    """Return a set of archived copies, as the agent reports it."""
     listed = [{"table": "public.voucher", "copy": "public.voucher", "rows": 50, "bytes": 16384},
               {"table": "public.guest", "copy": "public.guest", "rows": 2, "bytes": 8192}]
     return {"name": f"hsmx_cluster_aside{stamp}", "kept_at": "2030-05-06T07:08:09+00:00", "tables": 2, "rows": 52,
@@ -439,7 +439,7 @@ def put_aside(stamp: str = "", **changes: Any) -> Json:
 
 
 def kept_row(number: int, **changes: Any) -> Json:
-    """Return a row of the quarantine, as the agent tells it."""
+    """Return a row of the quarantine, as the agent reports it."""
     row = {"id": number, "text": f"voucher {8840 + number} created 11:02:13 on gateway-b", "batch": "0" * 32,
            "source_node": PEER_ID, "term": 3, "end_lsn": "0/1A2B3C8", "committed_at": "2030-05-06T11:02:13+00:00",
            "kept_at": "2030-05-06T11:09:00+00:00", "schema_name": "public", "table_name": "voucher",
@@ -474,7 +474,7 @@ def comparing(**changes: Any) -> Json:
 
 
 def data_status(**changes: Any) -> Json:
-    """Return the data of an active gateway that the other one follows, changed."""
+    """Return the data of an active gateway that the peer follows, with overrides."""
     return {"set_up": True, "problem": "", "remedy": "", "synchronous": True,
             "wants_synchronous": True, "degraded_since_s": None,
             "follower": {"streaming": True, "caught_up": True, "filled": True, "lag_bytes": 0, "kept_bytes": 16 << 20,
