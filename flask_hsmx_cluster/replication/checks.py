@@ -6,8 +6,8 @@ Findings become alarms: a blocking one is critical.
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -24,6 +24,7 @@ from .row_sql import Rows
 from .scope import Scope
 from .table_checks import check_tables
 from .table_schema import differences
+from .task import BackgroundTask
 from .write_fence import unguarded
 
 #: Of what may be kept for an absent gateway, this much has been used when the alarm is raised, and raised again.
@@ -266,55 +267,37 @@ def as_dict(result: CheckReport) -> dict[str, object]:
     return {"findings": [one.as_dict() for one in findings[:MOST_FINDINGS]], "done": result.done, "renew": result.renew}
 
 
-# The checks of :mod:`.checks` as a task, on a thread of its own: the other gateway may take long to answer.
+class Checking(BackgroundTask):
+    """Runs the checks in the background, because the peer may be slow to answer.
 
-
-class Checking:
-    """Runs one check at a time.
-
-    :param open_connection: to this gateway's database.
+    The state is the last finished report. ``number`` counts the runs. After an ``error`` the earlier findings stay.
     """
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:
+        super().__init__("checks", number=0, findings=[], done=[], renew=False, error="")
         self._open = open_connection
-        self._thread: threading.Thread | None = None
         self._number = 0
         self._absent = Trouble(log, "The other gateway's tables are compared again")
-        self._state: dict[str, Any] = {"number": 0, "findings": [], "done": [], "renew": False, "error": ""}
-
-    def state(self) -> dict[str, Any]:
-        """Return the last result; ``number`` counts them. ``error``: why there is none this time."""
-        return self._state
 
     def begin(self, gateway: Gateway, peer_here: str) -> dict[str, Any]:
-        """Begin, unless it is under way; return the number that the result will have.
+        """Start a run unless one is under way, and return the number that its report will have.
 
-        :param peer_here: how the active gateway's database is reached; "" if that is not to be asked.
+        :param peer_here: DSN of the active gateway's database; "" skips the comparison with it.
         """
-        if self._thread is None or not self._thread.is_alive():
+        if not self.under_way():
             self._number += 1
-            self._thread = threading.Thread(target=self._run, args=(gateway, peer_here), name="checks", daemon=True)
-            self._thread.start()
+            self._report = {**self._state, "renew": False}
+            self._start(lambda: self._check(gateway, peer_here), **self._state)
         return {"number": self._number}
 
-    def _run(self, gateway: Gateway, peer_here: str) -> None:
-        found: dict[str, Any] = {**self._state, "renew": False}
-        try:
-            peer = self._peer(peer_here)
-            try:
-                with self._open() as connection:
-                    found = {**as_dict(look(connection, gateway, peer)), "error": ""}
-                    failure = last_failure(connection) if peer_here else ""
-                    found |= {"failure": failure, "failure_remedy": remedy_for(failure)}
-            finally:
-                if peer is not None:
-                    peer.close()
-        except ClusterError as error:
-            found["error"] = error.message
-        except Exception as error:
-            log.exception("The checks of the database have failed")
-            found["error"] = f"{error}"[:200]
-        self._state = {**found, "number": self._number}
+    def _check(self, gateway: Gateway, peer_here: str) -> None:
+        with self._peer(peer_here) or nullcontext() as peer, self._open() as connection:
+            self._report = as_dict(look(connection, gateway, peer))
+            failure = last_failure(connection) if peer_here else ""
+            self._report |= {"failure": failure, "failure_remedy": remedy_for(failure)}
+
+    def _finish(self, **outcome: Any) -> None:
+        self._state = {**self._report, "error": outcome.get("error", ""), "number": self._number}
 
     def _peer(self, peer_here: str) -> Connection | None:
         if not peer_here:

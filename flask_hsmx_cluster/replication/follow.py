@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass, field
@@ -24,6 +23,7 @@ from .promotion import Fork
 from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
+from .task import BackgroundTask
 
 #: How long open transactions of the other gateway are waited for, s.
 PATIENCE_S: Final = 600.0
@@ -136,7 +136,6 @@ class Progress:
     :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
         bytes of the other gateway's tables; ``tables_done`` and ``tables``: the same in tables.
     :param left_s: time that is left, s; None while it cannot be said.
-    :param error: why it ended, if it did not succeed; ``remedy``: what to do about it, if that is known.
     :param rejoined: how the last rejoin went: see :class:`.rejoin.Rejoined`.
     """
 
@@ -149,8 +148,6 @@ class Progress:
     tables_done: int = 0
     tables: int = 0
     left_s: float | None = None
-    error: str = ""
-    remedy: str = ""
     rejoined: dict[str, Any] | None = None
 
 
@@ -176,7 +173,7 @@ class Other:
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
-class Following:
+class Following(BackgroundTask):
     """Runs one attempt at a time, on a thread of its own.
 
     :param open_connection: to this gateway's database.
@@ -192,31 +189,24 @@ class Following:
         require_same: Callable[[Connection, Connection], None],
         follows: Callable[[], None],
     ) -> None:
+        super().__init__("following", error="", remedy="")
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
         self._follows = follows
-        self._thread: threading.Thread | None = None
         self._progress = Progress()
         self._trouble = Trouble(log, "The other gateway is followed again")
 
     def state(self) -> dict[str, Any]:
-        """Return the progress of what is under way, or how the last attempt ended."""
-        return {**asdict(self._progress), "under_way": self.under_way()}
-
-    def under_way(self) -> bool:
-        return self._thread is not None and self._thread.is_alive()
+        return {**asdict(self._progress), **self._state, "under_way": self.under_way()}
 
     def begin(self, other: Other) -> dict[str, Any]:
-        """Begin, unless it is under way."""
         if not self.under_way():
             self._progress = Progress("begins")
-            self._thread = threading.Thread(target=self._run, args=(other,), name="following", daemon=True)
-            self._thread.start()
+            self._start(lambda: self._follow(other, self._progress))
         return self.state()
 
-    def _run(self, other: Other) -> None:
-        progress = self._progress
+    def _follow(self, other: Other, progress: Progress) -> None:
         try:
             with self._open() as own, other.connect() as peer:
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
@@ -227,17 +217,20 @@ class Following:
                     progress.copying = True
                     first_copy(gateways, self._scope(), other.fork["system"], progress)
             self._follows()
-            progress.step = ""
             self._trouble.over()
-        except ClusterError as error:
-            if other.stalled and isinstance(error, SchemaMismatch):  # the worker's own alarm tells of it
-                progress.step = ""
-                return
-            progress.error, progress.remedy = error.message, error.remedy
+        except SchemaMismatch:
+            if not other.stalled:  # a stalled apply worker has its own alarm
+                raise
+        progress.step = ""
+
+    def _failed(self, error: Exception) -> dict[str, Any]:
+        """Log through ``Trouble``, because the agent keeps retrying."""
+        if isinstance(error, ClusterError):
             self._trouble.failed(f"The other gateway cannot be followed yet: {error.message}")
-        except Exception as error:
-            progress.error = str(error).strip().splitlines()[0] if str(error).strip() else type(error).__name__
-            self._trouble.failed(f"The other gateway cannot be followed yet: {progress.error}", unexpected=True)
+            return super()._failed(error)
+        reason = (str(error).strip() or type(error).__name__).splitlines()[0]
+        self._trouble.failed(f"The other gateway cannot be followed yet: {reason}", unexpected=True)
+        return {"error": reason}
 
     def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
         scope, fork = self._scope(), other.fork

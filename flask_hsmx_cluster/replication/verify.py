@@ -10,23 +10,20 @@ unsettled; that is told apart.
 from __future__ import annotations
 
 import json
-import logging
-import threading
 import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Any, Final
 
 from psycopg import sql
 
-from ..errors import ClusterError
 from . import subscriptions as replication_subscriptions
 from .catalog import SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .row_sql import Key, Rows, listed, row_text, text
 from .scope import Scope
+from .task import BackgroundTask
 
 #: Rows of one chunk.
 CHUNK: Final = 10_000
@@ -43,14 +40,11 @@ SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots W
 """
 #: Digest of rows by their key.
 Digests = dict[Key, int]
-log = logging.getLogger(__name__)
 #: Keys shown of each table that differs.
 KEYS_SHOWN = 20
 #: Characters shown of each part of a key, and bytes of JSON of all keys: they travel in each look at the database.
 KEY_CHARACTERS = 80
 KEYS_BYTES = 100_000
-#: The time that is left is not told before this time, s: nothing can be said of it yet.
-LEFT_AFTER_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -325,64 +319,25 @@ def _expected(connection: Connection, table: SharedTable) -> int:
     return int(fetch_one(connection, query, oids) or 0)
 
 
-# Verify as a task: the shared tables of both gateways are compared while writes go on, and the progress is told.
-
-
-class Verifying:
-    """Runs one comparison at a time, on a thread of its own."""
+class Verifying(BackgroundTask):
+    """Runs :func:`verify` in the background."""
 
     def __init__(self) -> None:
-        self._thread: threading.Thread | None = None
-        self._state: dict[str, Any] = {
-            "under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None,
-        }  # fmt: skip
-        self._began = 0.0
-
-    def state(self) -> dict[str, Any]:
-        """Return the progress of what is under way, or the last result."""
-        return dict(self._state)
+        super().__init__("verify", under_way=False, error="", began_at="", ended_at="", progress=None, result=None)
 
     def begin(
         self, active: Callable[[], Connection], passive: Callable[[], Connection], scope: Scope, passive_id: str
     ) -> dict[str, Any]:
-        """Begin, unless it is under way."""
-        if self._thread is None or not self._thread.is_alive():
-            self._began = time.monotonic()
-            self._state = {
-                "under_way": True, "error": "", "began_at": _now(), "ended_at": "", "progress": None, "result": None,
-            }  # fmt: skip
-            self._thread = threading.Thread(
-                target=self._run, args=(active, passive, scope, passive_id), name="verify", daemon=True
-            )
-            self._thread.start()
+        def compare() -> dict[str, Any]:
+            with active() as there, passive() as here:
+                return {"result": _plain(verify(there, here, scope, passive_id, progress=self._report))}
+
+        self._start(compare)
         return self.state()
 
-    def _run(
-        self, active: Callable[[], Connection], passive: Callable[[], Connection], scope: Scope, passive_id: str
-    ) -> None:
-        try:
-            with active() as there, passive() as here:
-                found = verify(there, here, scope, passive_id, progress=self._note)
-            self._end(result=_plain(found))
-        except ClusterError as error:
-            self._end(error=error.message)
-        except Exception as error:
-            log.exception("The data could not be compared")
-            self._end(error=f"{error}"[:200])
-
-    def _end(self, **outcome: Any) -> None:
-        self._state = {**self._state, "under_way": False, "progress": None, "ended_at": _now(), **outcome}
-
-    def _note(self, progress: VerifyProgress) -> None:
-        took_s = time.monotonic() - self._began
-        left_s = None
-        if took_s > LEFT_AFTER_S and progress.all_rows:
-            left_s = round(took_s * (progress.all_expected - progress.all_rows) / progress.all_rows, 1)
-        self._state = {**self._state, "progress": {**vars(progress), "took_s": round(took_s, 1), "left_s": left_s}}
-
-
-def _now() -> str:
-    return datetime.now(UTC).isoformat(timespec="seconds")
+    def _report(self, progress: VerifyProgress) -> None:
+        took_s, left_s = time.monotonic() - self._began, self._left_s(progress.all_rows, progress.all_expected)
+        self._update(progress={**vars(progress), "took_s": round(took_s, 1), "left_s": left_s})
 
 
 def _plain(result: VerifyResult) -> dict[str, Any]:

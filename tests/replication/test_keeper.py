@@ -121,12 +121,12 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
             work.sweep._stopping.set()
         return mark(ids, before, after)
 
-    hands = work.sweep._hands
-    work.sweep._hands = BulkActions(
-        lambda verb, **more: counted(**more) if verb == "mark" else hands.ask(verb, **more), hands.make, hands.ended)
+    actions = work.sweep._actions
+    work.sweep._actions = BulkActions(
+        lambda verb, **more: counted(**more) if verb == "mark" else actions.ask(verb, **more), actions.make, actions.ended)
     found = work.do("discard")
     assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
-    work.sweep._hands = hands
+    work.sweep._actions = actions
     assert work.do("discard")["done"] == 10_000 - 3 * bulk.MARK_ROWS
     assert work.states() == {"discarded": 10_000}
 

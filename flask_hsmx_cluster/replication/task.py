@@ -1,0 +1,72 @@
+"""The base of long operations that run on a thread while callers poll their state."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Any
+
+from ..errors import ClusterError
+
+log = logging.getLogger(__name__)
+#: An earlier estimate of the remaining time would be unreliable, s.
+ESTIMATE_AFTER_S = 1.0
+
+
+class BackgroundTask:
+    """Runs one operation at a time. The state is replaced as a whole, so readers need no lock.
+
+    :param idle: the state before the first run. It defines which fields the task reports. Of these, ``under_way``,
+        ``began_at``, ``ended_at``, ``error`` and ``remedy`` are maintained here.
+    """
+
+    def __init__(self, name: str, **idle: Any) -> None:
+        self._name = name
+        self._thread = threading.Thread()
+        self._state = self._idle = idle
+        self._began = 0.0
+
+    def state(self) -> dict[str, Any]:
+        """Return the progress of the current run, or the outcome of the last one."""
+        return dict(self._state)
+
+    def under_way(self) -> bool:
+        return self._thread.is_alive()
+
+    def _start(self, work: Callable[[], dict[str, Any] | None], **fields: Any) -> None:
+        """Start ``work``, unless a run is under way. It may return fields for the final state."""
+        if not self.under_way():
+            self._began = time.monotonic()
+            self._update(**self._idle | {"under_way": True, "began_at": _now()} | fields)
+            self._thread = threading.Thread(target=self._run, args=(work,), name=self._name, daemon=True)
+            self._thread.start()
+
+    def _run(self, work: Callable[[], dict[str, Any] | None]) -> None:
+        try:
+            outcome = work() or {}
+        except Exception as error:
+            outcome = self._failed(error)
+        self._finish(**outcome)
+
+    def _failed(self, error: Exception) -> dict[str, Any]:
+        if isinstance(error, ClusterError):
+            return {"error": error.message, "remedy": error.remedy}
+        log.error("The background task %s failed", self._name, exc_info=error)
+        return {"error": f"{error}"[:200], "remedy": "See the agent's log."}
+
+    def _finish(self, **outcome: Any) -> None:
+        self._update(**outcome, under_way=False, ended_at=_now(), progress=None, left_s=None)
+
+    def _update(self, **fields: Any) -> None:
+        self._state = {name: fields.get(name, value) for name, value in self._state.items()}
+
+    def _left_s(self, done: int, total: int) -> float | None:
+        took_s = time.monotonic() - self._began
+        return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_AFTER_S else None
+
+
+def _now() -> str:
+    return datetime.now(UTC).isoformat(timespec="seconds")
