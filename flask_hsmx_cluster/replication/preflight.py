@@ -9,11 +9,12 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from typing import Any
+from typing import Annotated, Any
 
 from ..errors import ClusterError, Finding
 from ..peer.http_client import PeerRoute
-from ..settings.values import text, whole
+from ..settings.values import PortNumber, Text, between, matches, max_length, printable, read
+from .peer_replies import record
 from .scope import MAX_TABLES
 from .table_schema import Layout, differences
 
@@ -27,6 +28,14 @@ NAMED_MOST, LAYOUTS_MOST = 8, 32
 _MAX_FINDINGS = 500
 #: PostgreSQL's SSLRequest: answered with one byte, before any login. ``S``: it speaks TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
+_Size = Annotated[int, between(0, 2**62)]
+_Sentence = Annotated[str, printable(1000)]
+_FINDING: Any = record(key=Text, text=_Sentence, remedy=_Sentence, blocking=bool)
+_FACTS = record(
+    port=PortNumber, version=Annotated[int, between(0, 10**7)], system=Annotated[Text, matches("[0-9]+")],
+    tables=Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)], shared_bytes=_Size,
+    free_bytes=_Size | None, findings=list[_FINDING],
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -59,23 +68,10 @@ class DatabaseFacts:
         :raises ValueError: they are malformed.
         """
         try:
-            free = data["free_bytes"]
-            if not isinstance(data["tables"], dict) or len(data["tables"]) > MAX_TABLES:
-                raise ValueError("tables")
-            found = cls(
-                port=whole(data["port"], 1, 65535),
-                version=whole(data["version"], 0, 10**7),
-                system=text(data["system"]),
-                tables={text(name): (text(pair[0]), text(pair[1])) for name, pair in data["tables"].items()},
-                shared_bytes=whole(data["shared_bytes"], 0, 2**62),
-                free_bytes=None if free is None else whole(free, 0, 2**62),
-                findings=tuple(_finding(one) for one in data["findings"][:_MAX_FINDINGS]),
-            )
-        except (KeyError, TypeError, IndexError, AttributeError) as error:
-            raise ValueError(f"facts of a database are malformed: {error!r:.80}") from None
-        if not found.system.isdecimal():
-            raise ValueError("facts of a database are malformed: system")
-        return found
+            facts = read(_FACTS, data)
+        except ValueError as error:
+            raise ValueError(f"facts of a database are malformed: {error}") from None
+        return cls(**facts | {"findings": tuple(Finding(**entry) for entry in facts["findings"][:_MAX_FINDINGS])})
 
 
 def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | None:
@@ -234,9 +230,3 @@ def _silent(route: PeerRoute, port: int) -> str:
     except OSError as error:
         return error.strerror or str(error)
     return "" if answer == b"S" else "what answers is no PostgreSQL with TLS"
-
-
-def _finding(data: Any) -> Finding:
-    return Finding(
-        text(data["key"]), text(data["text"], 1000), text(data["remedy"], 1000), "", data["blocking"] is not False
-    )

@@ -3,13 +3,17 @@ verbs."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from typing import Any
+
 from flask import Blueprint, Response, jsonify, request
 
 from ..errors import ClusterError
 from ..extension import state
 from ..web.access import needs
 from ..web.page import call, json_error
-from .quarantine.web import exported
+from .quarantine.filter import Filter
+from .quarantine.web import exported, filter_from
 
 
 def register(blueprint: Blueprint) -> None:
@@ -44,40 +48,31 @@ def coverage() -> Response:
 @needs("view")
 def quarantine() -> Response:
     """Return a page of rows."""
-    try:
-        return jsonify(call(
-            "quarantine", node=request.args.get("node", ""), table=request.args.get("table", ""),
-            state=request.args.get("state", "kept"), batch=request.args.get("batch", ""),
-            after=request.args.get("after", 0, type=int), limit=request.args.get("limit", 50, type=int),
-        ))  # fmt: skip
-    except ClusterError as error:
-        return json_error(error)
+    after, limit = request.args.get("after", 0, type=int), request.args.get("limit", Filter.limit, type=int)
+    return _reply("quarantine", **replace(filter_from(request.args), after=after, limit=limit).page_arguments())
 
 
 @needs("view")
 def quarantine_row(row_id: int) -> Response:
     """Return one row with its values."""
-    try:
-        return jsonify(call("quarantine_row", row_id=row_id, node=request.args.get("node", "")))
-    except ClusterError as error:
-        return json_error(error)
+    return _reply("quarantine_row", row_id=row_id)
 
 
 @needs("view")
 def swept() -> Response:
     """Return how far it is with many rows."""
-    return _told("swept")
+    return _reply("swept")
 
 
 @needs("view")
 def aside() -> Response:
     """Return what a gateway has put aside."""
-    return _told("aside")
+    return _reply("aside")
 
 
-def _told(verb: str) -> Response:
+def _reply(verb: str, **arguments: Any) -> Response:
     try:
-        return jsonify(call(verb, node=request.args.get("node", "")))
+        return jsonify(call(verb, **{"node": request.args.get("node", ""), **arguments}))
     except ClusterError as error:
         return json_error(error)
 

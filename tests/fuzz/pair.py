@@ -120,7 +120,7 @@ class FuzzPair:
         """Start both agents anew on what they had in the beginning."""
         for gateway in self.world.gateways.values():
             if gateway.service._desk is not None:
-                gateway.service._desk._sweep.stop()
+                gateway.service._desk._bulk.stop()
             gateway.store.close()
         if self._number > 1:
             shutil.rmtree(self.place)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect
 from flask_hsmx_cluster.replication.quarantine import archived_copies, bulk, reapply
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
 from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob
+from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
 
 from ..waiting import within
@@ -20,7 +22,7 @@ from .conftest import Pair
 from .gateways import Gateway, TwoGateways
 from .test_rejoin import G1, G3, LOST, filled, part, together
 
-ALL: dict[str, Any] = {"table": "", "batch": "", "ids": [], "upto": 2**62}
+ALL = Filter(upto=2**62)
 WITHIN_S = 60
 
 
@@ -50,7 +52,7 @@ class Work:
 
     def do(self, action: str, **only: Any) -> dict[str, Any]:
         """Do it, and return what came of it."""
-        self.sweep.begin(action, {**ALL, **only})
+        self.sweep.begin(action, replace(ALL, **only))
         assert within(WITHIN_S, lambda: not self.sweep.state()["under_way"])
         return self.ended[-1]
 
@@ -85,7 +87,7 @@ def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoG
 
 def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two: TwoGateways) -> None:
     work = Work(two, LOST)
-    page = work.own.page(0, 50, {})
+    page = work.own.page({})
     assert [(one["batch"], one["rows"]) for one in page["batches"]] == [(page["rows"][0]["batch"], 13)]
     newest = page["newest"]
     two.a.execute("INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, "
@@ -98,7 +100,7 @@ def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two
     assert work.do("discard", ids=[page["rows"][0]["id"], newest + 1])["done"] == 1
     assert work.states() == {"discarded": 11, "kept": 3}
     with pytest.raises(RequestRefused, match="no such row"):
-        work.sweep.begin("restore", {**ALL, "table": "public.none"})
+        work.sweep.begin("restore", replace(ALL, table="public.none"))
 
 
 def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
@@ -123,7 +125,8 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
 
     actions = work.sweep._actions
     work.sweep._actions = BulkActions(
-        lambda verb, **more: counted(**more) if verb == "mark" else actions.ask(verb, **more), actions.make, actions.ended)
+        lambda verb, **more: counted(**more) if verb == "mark" else actions.ask(verb, **more),
+        actions.make, actions.ended)
     found = work.do("discard")
     assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
     work.sweep._actions = actions
@@ -156,7 +159,7 @@ def test_an_answer_is_given_in_time_whatever_it_was_asked_for(
 ) -> None:
     monkeypatch.setattr(quarantine_view, "MAKE_S", 0.0)
     work = Work(two, "INSERT INTO voucher VALUES (101, 'a');\nINSERT INTO voucher VALUES (102, 'b')")
-    ids = work.own.ids(0, 10, **ALL, state="kept")["ids"]
+    ids = work.own.ids(after=0, limit=10, state="kept", **ALL.bulk_arguments())["ids"]
     assert work.active.make_some(ids, there=True) == {"made": ids[:1], "unfit": []}
     assert work.do("reapply")["done"] == 2
 

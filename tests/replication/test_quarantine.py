@@ -17,8 +17,9 @@ from flask_hsmx_cluster.replication.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.promotion import Fork
 from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
+from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.reapply import ReapplyConflict, make, request
-from flask_hsmx_cluster.replication.quarantine.store import Filter, QuarantinedRow, Slot, Source, describe, mark
+from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, describe, mark
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
 from flask_hsmx_cluster.replication.subscriptions import slot_of
 
@@ -158,16 +159,17 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
             super().__init__(*values)  # type: ignore[arg-type]
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
-    page = quarantine_view.page(two.a.connection, Filter(state="kept"), after=0, limit=200, names={}, whole=True)
+    page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), names={})
     assert len(page["rows"]) == 1 and page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
     seen, after = 1, page["after"]
     while after is not None:
         page = quarantine_view.page(
-            two.a.connection, Filter(state="kept"), after=after, limit=200, names={}, whole=True
+            two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), names={}
         )
         seen, after = seen + len(page["rows"]), page["after"]
-    assert seen == 60 and quarantine_view.page(two.a.connection, Filter(), after=0, limit=60, names={})["after"] is None
+    assert seen == 60
+    assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), names={})["after"] is None
 
 
 def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
@@ -178,13 +180,13 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
     assert describe(kept[1], names, UTC).startswith("voucher 1 changed ")
     assert describe(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
-    first = quarantine_view.page(own, Filter(), after=0, limit=5, names={})
-    second = quarantine_view.page(own, Filter(), after=first["after"], limit=50, names={})
+    first = quarantine_view.page(own, Filter(state="", limit=5), names={})
+    second = quarantine_view.page(own, Filter(state="", after=first["after"], limit=50), names={})
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
-        Filter(table="voucher"): 4, Filter(table="public.room"): 3, Filter(state="discarded"): 0,
-        Filter(state="kept", table="voucher"): 4, Filter(table="'; DROP"): 0,
+        Filter(state="", table="voucher"): 4, Filter(state="", table="public.room"): 3,
+        Filter(state="discarded"): 0, Filter(state="kept", table="voucher"): 4, Filter(state="", table="'; DROP"): 0,
     }  # fmt: skip
     for only, number in count.items():
         assert quarantine_store.count(own, only) == number, only
@@ -198,19 +200,19 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     rejoined(two, f"INSERT INTO voucher {many}")
     own, ids, after = two.a.connection, [], 0
     while True:
-        page = quarantine_view.page(own, Filter(state="kept"), after=after, limit=50, names={}, whole=True)
+        page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), names={})
         assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
-    brief = quarantine_view.page(own, Filter(state="kept"), after=0, limit=50, names={})
+    brief = quarantine_view.page(own, Filter(state="kept", limit=50), names={})
     assert len(brief["rows"]) > 20 and all(row["shortened"] for row in brief["rows"])
     assert brief["rows"][0]["new_row"]["photo"].endswith("…") and brief["rows"][0]["new_row"]["id"] == "201"
     assert brief["tables"] == [{"table": "public.voucher", "rows": 60}] and brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
-    assert quarantine_view.page(own, Filter(state="discarded"), after=0, limit=50, names={})["total"] == 1
+    assert quarantine_view.page(own, Filter(state="discarded", limit=50), names={})["total"] == 1
 
 
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
@@ -342,7 +344,7 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
     told = quarantine_view.single(two.a.connection, kept[0].id, {})
     assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
     assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
-    page = quarantine_view.page(two.a.connection, Filter(), after=0, limit=50, names={})
+    page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), names={})
     assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)")[0]

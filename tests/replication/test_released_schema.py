@@ -12,7 +12,8 @@ import pytest
 
 from flask_hsmx_cluster.replication import schema
 from flask_hsmx_cluster.replication.quarantine import archived_copies
-from flask_hsmx_cluster.replication.quarantine.store import Filter, stream
+from flask_hsmx_cluster.replication.quarantine.filter import Filter
+from flask_hsmx_cluster.replication.quarantine.store import stream
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from ..upgrade.installation import released_versions, take_out
@@ -64,7 +65,7 @@ def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
         connection.execute(STORED)
         side = Side(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.node_id(connection) == NODE_IDS[0]
-        (row,) = stream(connection, Filter(), after=0, limit=10, longest=1000)
+        (row,) = stream(connection, Filter(state="", after=0, limit=10), longest=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
         assert [(one.table, one.copy) for one in archived_copies.sets(connection)[0].listed] == [
             ("public.voucher",) * 2

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 
 from ...agent.cluster import Cluster
 from ...agent.scheduler import Periodic
@@ -13,21 +12,47 @@ from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
+from ...settings.values import Constraint, Json, between, max_length
 from .. import peer_replies
 from ..events import news
+from ..peer_replies import record
 from .bulk import ACTIONS, BulkActions, BulkJob, event, rows
+from .filter import STATES as STATES
+from .filter import VALUES as VALUES
+from .filter import Filter
 
-log = logging.getLogger(__name__)
 #: The other gateway is asked this often how much waits there, s.
 PEER_EVERY_S = 10.0
 NEWS_EVERY_S = 1.0
 #: The other gateway's database answers within this time, s.
 PEER_TIMEOUT_S = 20.0
 MOST_ROWS = 200
-STATES = ("", "kept", "reapplied", "discarded")
-#: Where a row has values.
-VALUES = ("key", "new_row", "old_row")
 _BATCH_ID = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}")
+
+_Number = Annotated[int, between(0, 2**62)]
+_Name = Annotated[str, max_length(200)]
+_Batch = Annotated[str, Constraint(lambda data: is_batch(data), "a batch id")]
+_Ids = Annotated[list[_Number], max_length(1000)]
+_NOTHING, _ROW, _ARCHIVE = record(), record(row_id=_Number), record(name=_Name)
+_ROWS = record(ids=Annotated[_Ids, Constraint(bool, "a row")])
+_CHANGE = record(row_id=_Number, overwrite=NotRequired[bool], seen=NotRequired[_Name])
+_VALUE = record(row_id=_Number, which=Literal[VALUES], column=_Name, offset=_Number)
+_PAGE = record(after=_Number, limit=_Number, table=_Name, state=Literal[STATES], batch=NotRequired[_Batch],
+               whole=NotRequired[bool])  # fmt: skip
+_BULK = record(action=Literal[tuple(ACTIONS)], only=record(table=_Name, batch=_Batch, ids=_Ids, upto=_Number))
+
+
+class _Request(NamedTuple):
+    """A request that either gateway can serve. ``arguments`` and ``reply`` are the types accepted from the peer."""
+
+    serve: Callable[..., Json]
+    arguments: Any
+    reply: Any
+    repeatable: bool = True
+    timeout_s: float = PEER_TIMEOUT_S
+
+    def serve_peer(self, _sender: str, arguments: Json) -> Json:
+        return self.serve(**peer_replies.read(self.arguments, arguments))
 
 
 class DataAdmin:
@@ -38,33 +63,34 @@ class DataAdmin:
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, link: ReplicatorProcess, look: Callable[[], dict[str, Any]]
+        self, cluster: Cluster, exchange: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]
     ) -> None:
         self._cluster = cluster
         self._exchange = exchange
         self._link = link
         self._look = look
-        self._before: dict[str, Any] | None = None
+        self._before: Json | None = None
         self._peer_waiting: tuple[str, int] | None = None
-        self._sweep = BulkJob(BulkActions(link.ask, self._make_again, self._swept))
-        for verb, answer in (
-            ("data_look", lambda told: link.ask("look")),
-            ("data_verify", lambda told: link.ask("verify")),
-            ("data_make", self._make),
-            ("data_make_some", self._make_some),
-            ("data_quarantine", lambda told: self._page(*_page_arguments(told))),
-            ("data_row", lambda told: self._row(_whole(told.get("row_id")))),
-            ("data_value", lambda told: self._value(*_value_arguments(told))),
-            ("data_discard", lambda told: self._discard(_ids(told.get("ids")))),
-            ("data_reapply", lambda told: self._reapply(
-                _whole(told.get("row_id")), told.get("overwrite") is True, _text(told.get("seen", "")))),
-            ("data_sweep", lambda told: self._begin_sweep(*_sweep_arguments(told))),
-            ("data_swept", lambda told: self._sweep.state()),
-            ("data_sweep_stop", lambda told: self._sweep.stop()),
-            ("data_aside", lambda told: link.ask("aside")),
-            ("data_aside_delete", lambda told: self._aside_delete(_text(told.get("name")))),
-        ):  # fmt: skip
-            exchange.handle(verb, lambda _sender, told, answer=answer: answer(told))  # type: ignore[misc]
+        self._bulk = BulkJob(BulkActions(link.ask, self._make_again, self._record_bulk))
+        nested_s = PEER_TIMEOUT_S / 2  # these requests may be sent while one from the peer is being served
+        self._requests = {
+            "data_look": _Request(lambda: link.ask("look"), _NOTHING, peer_replies.LOOK),
+            "data_verify": _Request(lambda: link.ask("verify"), _NOTHING, peer_replies.COMPARISON),
+            "data_make": _Request(self._make, _CHANGE, Any, repeatable=False, timeout_s=nested_s),
+            "data_make_some": _Request(self._make_some, _ROWS, peer_replies.MADE, repeatable=False, timeout_s=nested_s),
+            "data_quarantine": _Request(self._page, _PAGE, peer_replies.PAGE),
+            "data_row": _Request(self._row, _ROW, peer_replies.ROW),
+            "data_value": _Request(lambda **part: link.ask("quarantine_value", **part), _VALUE, peer_replies.VALUE),
+            "data_discard": _Request(self._discard, _ROWS, peer_replies.DISCARDED),
+            "data_reapply": _Request(self._reapply, _CHANGE, Any, repeatable=False),
+            "data_sweep": _Request(self._begin_bulk, _BULK, peer_replies.BULK_JOB, repeatable=False),
+            "data_swept": _Request(self._bulk.state, _NOTHING, peer_replies.BULK_JOB),
+            "data_sweep_stop": _Request(self._bulk.stop, _NOTHING, peer_replies.BULK_JOB),
+            "data_aside": _Request(lambda: link.ask("aside"), _NOTHING, peer_replies.ARCHIVES),
+            "data_aside_delete": _Request(self._delete_archive, _ARCHIVE, peer_replies.ARCHIVE),
+        }
+        for verb, request in self._requests.items():
+            exchange.handle(verb, request.serve_peer)
 
     @property
     def shared(self) -> bool:
@@ -97,14 +123,14 @@ class DataAdmin:
             return "no other gateway" if self.shared else "the database is not shared"
         try:
             seen = self._exchange.ask("data_look", 5.0)
-            self._peer_waiting = peer, _whole(seen.get("quarantined"))
+            self._peer_waiting = peer, peer_replies.read(_Number, seen.get("quarantined"))
         except ClusterError as error:
             return f"not known: {error.message}"
         return f"{self._peer_waiting[1]} rows wait there"
 
     # -- what is shown ----------------------------------------------------------------------------------------
 
-    def quarantine_status(self) -> list[dict[str, Any]]:
+    def quarantine_status(self) -> list[Json]:
         """Return for each gateway how many rows wait there; None: not known."""
         heads = self._cluster.heads()
         if heads is None:
@@ -130,129 +156,49 @@ class DataAdmin:
             if one["waiting"]
         ]
 
-    # -- verbs ------------------------------------------------------------------------------------------------
+    # -- routing ----------------------------------------------------------------------------------------------
 
-    def verify(self) -> dict[str, Any]:
-        """Begin to compare the shared tables of both gateways, on the passive one; return how far it is."""
-        if self._cluster.role() == "active":
-            return peer_replies.comparison(self._exchange.ask("data_verify", PEER_TIMEOUT_S))
-        return self._link.ask("verify")
+    def ask(self, verb: str, node: str, **arguments: Any) -> Json:
+        """Send a request to the gateway with this id; "" means this gateway."""
+        return self._requests[verb].serve(**arguments) if self._is_here(node) else self._forward(verb, **arguments)
 
-    def verified(self) -> dict[str, Any]:
-        """Return how far the comparison is, or what came of it."""
-        if self._cluster.role() == "active":
-            return peer_replies.comparison(self._exchange.ask("data_look", PEER_TIMEOUT_S).get("verify"))
-        found: dict[str, Any] = self._link.ask("look")["verify"]
-        return found
+    def ask_passive(self, verb: str) -> Json:
+        return self._forward(verb) if self._cluster.role() == "active" else self.ask(verb, "")
 
-    def quarantine(
-        self, after: int, limit: int, node: str, table: str, state: str, batch: str, whole: bool
-    ) -> dict[str, Any]:
-        """Return a page of what a gateway wrote and the other one never had.
+    def _forward(self, verb: str, **arguments: Any) -> Json:
+        request = self._requests[verb]
+        reply = self._exchange.ask(verb, request.timeout_s, repeatable=request.repeatable, **arguments)
+        return peer_replies.checked(request.reply, reply)
 
-        :param node: id of the gateway on which it lies; "": this one.
-        """
-        if self._is_here(node):
-            page = self._page(after, limit, table, state, batch, whole)
-        else:
-            told = self._exchange.ask(
-                "data_quarantine", PEER_TIMEOUT_S, after=after, limit=limit, table=table, state=state, batch=batch,
-                whole=whole,
-            )  # fmt: skip
-            page = peer_replies.checked_page(told, whole)
-            if not whole:
-                self._peer_waiting = self._peer_id(), page["waiting"]
-        return {**page, "node": node or self._cluster.node_id}
+    def page(self, only: Filter) -> Json:
+        page = self.ask("data_quarantine", **only.page_arguments())
+        if not only.whole and not self._is_here(only.node):
+            self._peer_waiting = only.node, peer_replies.read(peer_replies.COUNTS, page)["waiting"]
+        return {**page, "node": only.node or self._cluster.node_id}
 
-    def row(self, row_id: int, node: str) -> dict[str, Any]:
-        """Return one row with its values."""
-        if self._is_here(node):
-            return self._row(row_id)
-        return peer_replies.row(self._exchange.ask("data_row", PEER_TIMEOUT_S, row_id=row_id))
-
-    def value(self, row_id: int, which: str, column: str, offset: int, node: str) -> dict[str, Any]:
-        """Return a part of one value of a row: an export has all of it."""
-        if self._is_here(node):
-            return self._value(row_id, which, column, offset)
-        return peer_replies.value(self._exchange.ask(
-            "data_value", PEER_TIMEOUT_S, row_id=row_id, which=which, column=column, offset=offset))
-
-    def discard(self, ids: list[int], node: str) -> dict[str, Any]:
-        """Drop rows of the quarantine from the list of what waits."""
-        if self._is_here(node):
-            return self._discard(ids)
-        return peer_replies.count(self._exchange.ask("data_discard", PEER_TIMEOUT_S, ids=ids), "discarded")
-
-    def reapply(self, row_id: int, overwrite: bool, node: str, seen: str) -> dict[str, Any]:
-        """Make one quarantined change on the active gateway, whichever that is.
-
-        :raises DataConflict: it does not fit any more; it carries both values.
-        """
-        if self._is_here(node):
-            return self._reapply(row_id, overwrite, seen)
-        return self._exchange.ask(
-            "data_reapply", PEER_TIMEOUT_S, repeatable=False, row_id=row_id, overwrite=overwrite, seen=seen
-        )
-
-    def sweep(self, action: str, only: dict[str, Any], node: str) -> dict[str, Any]:
-        """Begin to do one thing to many quarantined rows; return how far it is."""
-        if self._is_here(node):
-            return self._begin_sweep(action, only)
-        return peer_replies.sweep(self._exchange.ask(
-            "data_sweep", PEER_TIMEOUT_S, repeatable=False, action=action, only=only))
-
-    def swept(self, node: str) -> dict[str, Any]:
-        """Return how far that is, or what came of the last one."""
-        if self._is_here(node):
-            return self._sweep.state()
-        return peer_replies.sweep(self._exchange.ask("data_swept", PEER_TIMEOUT_S))
-
-    def sweep_stop(self, node: str) -> dict[str, Any]:
-        """Stop it; what was done stays done."""
-        if self._is_here(node):
-            return self._sweep.stop()
-        return peer_replies.sweep(self._exchange.ask("data_sweep_stop", PEER_TIMEOUT_S))
-
-    def aside(self, node: str) -> dict[str, Any]:
-        """Return what a gateway has put aside before it became a copy of the other one."""
-        found = self._link.ask("aside") if self._is_here(node) else peer_replies.aside(
-            self._exchange.ask("data_aside", PEER_TIMEOUT_S))  # fmt: skip
-        return {**found, "node": node or self._cluster.node_id}
-
-    def aside_delete(self, name: str, node: str) -> dict[str, Any]:
-        """Delete a set of it."""
-        if self._is_here(node):
-            return self._aside_delete(name)
-        return peer_replies.aside_set(self._exchange.ask("data_aside_delete", PEER_TIMEOUT_S, name=name))
+    def archives(self, node: str) -> Json:
+        return {**self.ask("data_aside", node), "node": node or self._cluster.node_id}
 
     # -- on this gateway --------------------------------------------------------------------------------------
 
-    def _page(self, after: int, limit: int, table: str, state: str, batch: str, whole: bool) -> dict[str, Any]:
-        return self._link.ask(
-            "quarantine", after=after, limit=limit, names=self._names(), table=table, state=state, batch=batch,
-            whole=whole,
-        )  # fmt: skip
+    def _page(self, limit: int, **only: Any) -> Json:
+        return self._link.ask("quarantine", names=self._names(), limit=min(max(1, limit), MOST_ROWS), **only)
 
-    def _row(self, row_id: int) -> dict[str, Any]:
+    def _row(self, row_id: int) -> Json:
         return self._link.ask("quarantine_row", row_id=row_id, names=self._names())
 
-    def _value(self, row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
-        return self._link.ask("quarantine_value", row_id=row_id, which=which, column=column, offset=offset)
-
-    def _discard(self, ids: list[int]) -> dict[str, Any]:
+    def _discard(self, ids: list[int]) -> Json:
         before, after = ACTIONS["discard"]
         done = self._link.ask("mark", ids=ids, before=before, after=after)["marked"]
         if done:
             self._cluster.store.record("discarded", "info", f"{rows(done)} in quarantine discarded")
         return {"discarded": done}
 
-    def _reapply(self, row_id: int, overwrite: bool, seen: str) -> dict[str, Any]:
+    def _reapply(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
         if self._cluster.role() == "active":
             self._link.ask("make", row_id=row_id, there=False, overwrite=overwrite, seen=seen)
         else:
-            self._exchange.ask(
-                "data_make", PEER_TIMEOUT_S / 2, repeatable=False, row_id=row_id, overwrite=overwrite, seen=seen
-            )
+            self._forward("data_make", row_id=row_id, overwrite=overwrite, seen=seen)
         before, after = ACTIONS["reapply"]
         self._link.ask("mark", ids=[row_id], before=before, after=after)
         how = ", in place of the present one" if overwrite else ""
@@ -260,35 +206,36 @@ class DataAdmin:
         self._cluster.store.record("reapplied", "info", text)
         return {"made": True}
 
-    def _make(self, told: dict[str, Any]) -> dict[str, Any]:
+    def _make(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
         self._require_active()
-        row_id, overwrite, seen = _whole(told.get("row_id")), told.get("overwrite") is True, _text(told.get("seen", ""))
         return self._link.ask("make", row_id=row_id, there=True, overwrite=overwrite, seen=seen)
 
-    def _make_some(self, told: dict[str, Any]) -> dict[str, Any]:
+    def _make_some(self, ids: list[int]) -> Json:
         self._require_active()
-        return self._link.ask("make_some", ids=_ids(told.get("ids")), there=True)
+        return self._link.ask("make_some", ids=ids, there=True)
 
     def _require_active(self) -> None:
         if self._cluster.role() != "active":
             raise RequestRefused("This gateway is not the active one.", "Try again when the roles are settled.")
 
-    def _make_again(self, ids: list[int]) -> dict[str, Any]:
+    def _make_again(self, ids: list[int]) -> Json:
         if self._cluster.role() == "active":
             return self._link.ask("make_some", ids=ids, there=False)
-        return peer_replies.made(
-            self._exchange.ask("data_make_some", PEER_TIMEOUT_S / 2, repeatable=False, ids=ids), ids)
+        reply = self._forward("data_make_some", ids=ids)
+        if not {*reply["made"], *(row["id"] for row in reply["unfit"])} <= set(ids):
+            raise peer_replies.unreadable()
+        return reply
 
-    def _begin_sweep(self, action: str, only: dict[str, Any]) -> dict[str, Any]:
-        state = self._sweep.begin(action, only)
+    def _begin_bulk(self, action: str, only: Json) -> Json:
+        state = self._bulk.begin(action, _chosen(**only))
         if state["under_way"]:
-            self._cluster.store.record(*event(state))
+            self._record_bulk(state)
         return state
 
-    def _swept(self, state: dict[str, Any]) -> None:
+    def _record_bulk(self, state: Json) -> None:
         self._cluster.store.record(*event(state))
 
-    def _aside_delete(self, name: str) -> dict[str, Any]:
+    def _delete_archive(self, name: str) -> Json:
         gone = self._link.ask("drop_aside", name=name)
         since = f", kept since {gone['kept_at']}" if gone["kept_at"] else ""
         text = f"What this gateway had put aside was deleted: {gone['tables']} tables, {gone['rows']:,} rows{since}"
@@ -315,69 +262,17 @@ class DataAdmin:
         return {node.node_id: node.name for node in heads.applied.settings.nodes} if heads else {}
 
 
-def sweep_choice(table: str, batch: str, ids: list[int], upto: int) -> dict[str, Any]:
-    """Return which rows are meant, checked.
-
-    :raises RequestRefused: neither rows nor an end are named: then nobody has looked at what they are.
-    """
-    if not ids and not upto:
+def _chosen(**fields: Any) -> Filter:
+    """Return the filter of a bulk action. It needs ``ids`` or ``upto``, or it would hit rows that nobody has seen."""
+    only = Filter(**fields)
+    if not only.ids and not only.upto:
         raise RequestRefused("No row was chosen.", "Name rows, or with `upto` the last one that you have seen.")
-    return {"table": table, "batch": batch, "ids": ids, "upto": upto}
+    return only
 
 
 def is_batch(value: Any) -> bool:
     """Tell whether this names a rejoin; empty: every one."""
     return isinstance(value, str) and (not value or _BATCH_ID.fullmatch(value) is not None)
-
-
-def _sweep_arguments(told: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-    action, only = told.get("action"), told.get("only")
-    known = isinstance(action, str) and action in ACTIONS
-    if not known or not isinstance(only, dict) or not is_batch(only.get("batch")):
-        raise _unreadable()
-    ids = _ids(only.get("ids")) if only.get("ids") else []
-    return str(action), sweep_choice(_text(only.get("table")), only["batch"], ids, _whole(only.get("upto")))
-
-
-def _value_arguments(told: dict[str, Any]) -> tuple[int, str, str, int]:
-    which = told.get("which")
-    if not isinstance(which, str) or which not in VALUES:
-        raise _unreadable()
-    return _whole(told.get("row_id")), str(which), _text(told.get("column")), _whole(told.get("offset"))
-
-
-def _page_arguments(told: dict[str, Any]) -> tuple[int, int, str, str, str, bool]:
-    state, batch = told.get("state"), told.get("batch", "")
-    if not isinstance(state, str) or state not in STATES or not is_batch(batch):
-        raise _unreadable()
-    limit = min(max(1, _whole(told.get("limit"))), MOST_ROWS)
-    table, whole = _text(told.get("table")), told.get("whole") is True
-    return _whole(told.get("after")), limit, table, str(state), batch, whole
-
-
-def _whole(value: Any) -> int:
-    if type(value) is not int or not 0 <= value < 2**62:
-        raise _unreadable()
-    return value
-
-
-def _ids(value: Any) -> list[int]:
-    if not isinstance(value, list) or not 0 < len(value) <= 1000:
-        raise _unreadable()
-    return [_whole(one) for one in value]
-
-
-def _text(value: Any) -> str:
-    if not isinstance(value, str) or len(value) > 200:
-        raise _unreadable()
-    return value
-
-
-def _unreadable() -> RequestRefused:
-    return RequestRefused("What the other gateway says of its data cannot be read.", "Are both gateways up to date?")
-
-
-# The verbs about the data of both gateways.
 
 
 class DataVerbs:
@@ -392,57 +287,38 @@ class DataVerbs:
             )
         return self._desk
 
-    def verify(self) -> dict[str, Any]:
-        return self._shared().verify()
+    def verify(self) -> Json:
+        return self._shared().ask_passive("data_verify")
 
-    def verified(self) -> dict[str, Any]:
-        return self._shared().verified()
+    def verified(self) -> Json:
+        return dict(self._shared().ask_passive("data_look")["verify"])
 
-    def quarantine(
-        self,
-        after: int = 0,
-        limit: int = 50,
-        node: str = "",
-        table: str = "",
-        state: str = "kept",
-        batch: str = "",
-        whole: bool = False,
-    ) -> dict[str, Any]:
-        return self._shared().quarantine(after, limit, node, table, state, batch, whole)
+    def quarantine(self, **only: Any) -> Json:
+        return self._shared().page(Filter(**only))
 
-    def quarantine_row(self, row_id: int, node: str = "") -> dict[str, Any]:
-        return self._shared().row(row_id, node)
+    def quarantine_row(self, row_id: int, node: str = "") -> Json:
+        return self._shared().ask("data_row", node, row_id=row_id)
 
-    def quarantine_value(
-        self, row_id: int, which: str, column: str, offset: int = 0, node: str = ""
-    ) -> dict[str, Any]:
-        return self._shared().value(row_id, which, column, offset, node)
+    def quarantine_value(self, row_id: int, which: str, column: str, offset: int = 0, node: str = "") -> Json:
+        return self._shared().ask("data_value", node, row_id=row_id, which=which, column=column, offset=offset)
 
-    def discard(self, ids: list[int], node: str = "") -> dict[str, Any]:
-        return self._shared().discard(ids, node)
+    def discard(self, ids: list[int], node: str = "") -> Json:
+        return self._shared().ask("data_discard", node, ids=ids)
 
-    def sweep(
-        self,
-        action: str,
-        ids: list[int] | None = None,
-        upto: int = 0,
-        node: str = "",
-        table: str = "",
-        batch: str = "",
-    ) -> dict[str, Any]:
-        return self._shared().sweep(action, sweep_choice(table, batch, ids or [], upto), node)
+    def reapply(self, row_id: int, overwrite: bool = False, node: str = "", seen: str = "") -> Json:
+        return self._shared().ask("data_reapply", node, row_id=row_id, overwrite=overwrite, seen=seen)
 
-    def swept(self, node: str = "") -> dict[str, Any]:
-        return self._shared().swept(node)
+    def sweep(self, action: str, node: str = "", **only: Any) -> Json:
+        return self._shared().ask("data_sweep", node, action=action, only=_chosen(**only).bulk_arguments())
 
-    def sweep_stop(self, node: str = "") -> dict[str, Any]:
-        return self._shared().sweep_stop(node)
+    def swept(self, node: str = "") -> Json:
+        return self._shared().ask("data_swept", node)
 
-    def aside(self, node: str = "") -> dict[str, Any]:
-        return self._shared().aside(node)
+    def sweep_stop(self, node: str = "") -> Json:
+        return self._shared().ask("data_sweep_stop", node)
 
-    def aside_delete(self, name: str, node: str = "") -> dict[str, Any]:
-        return self._shared().aside_delete(name, node)
+    def aside(self, node: str = "") -> Json:
+        return self._shared().archives(node)
 
-    def reapply(self, row_id: int, overwrite: bool = False, node: str = "", seen: str = "") -> dict[str, Any]:
-        return self._shared().reapply(row_id, overwrite, node, seen)
+    def aside_delete(self, name: str, node: str = "") -> Json:
+        return self._shared().ask("data_aside_delete", node, name=name)

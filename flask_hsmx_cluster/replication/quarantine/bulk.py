@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ...decision.events import Severity
 from ...errors import ClusterError, RequestRefused
 from ..task import BackgroundTask
+from .filter import Filter
 
 #: What is done, and which state it takes rows from and to.
 ACTIONS: Final[dict[str, tuple[str, str]]] = {
@@ -62,24 +63,22 @@ class BulkJob(BackgroundTask):
         self._lock = threading.Lock()
         self._stopping = threading.Event()
 
-    def begin(self, action: str, only: dict[str, Any]) -> dict[str, Any]:
+    def begin(self, action: str, only: Filter) -> dict[str, Any]:
         """Begin, and return how far it is.
 
-        :param only: as :class:`.replication.quarantine.Filter`, without the state.
         :raises RequestRefused: another one is under way, or no such row is there.
         """
-        before, _after = ACTIONS[action]
-        only = {**only, "state": before}
+        only = replace(only, state=ACTIONS[action][0])
         with self._lock:
             if self.under_way():
                 raise RequestRefused("Many changes of this quarantine are being worked on already.",
                                      "Wait for its end, or stop it.")  # fmt: skip
-            total = int(self._actions.ask("quarantine_count", **only)["rows"])
+            total = int(self._actions.ask("quarantine_count", state=only.state, **only.bulk_arguments())["rows"])
             if not total:
                 raise RequestRefused("There is no such row in quarantine.", "Look at the list again.")
             self._stopping.clear()
-            self._start(lambda: self._work(action, only), action=action, table=only["table"], batch=only["batch"],
-                        chosen=len(only["ids"]), total=total)  # fmt: skip
+            self._start(lambda: self._work(action, only), action=action, table=only.table, batch=only.batch,
+                        chosen=len(only.ids), total=total)  # fmt: skip
         self._thread.join(PROMPT_S)
         return self.state()
 
@@ -90,7 +89,7 @@ class BulkJob(BackgroundTask):
             self._thread.join(PROMPT_S)
         return self.state()
 
-    def _work(self, action: str, only: dict[str, Any]) -> dict[str, Any]:
+    def _work(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
             for _turn in range(MOST_PASSES):
                 if not self._pass(only):
@@ -103,7 +102,7 @@ class BulkJob(BackgroundTask):
         super()._finish(**outcome)
         self._actions.ended(self.state())
 
-    def _mark_all(self, action: str, only: dict[str, Any]) -> None:
+    def _mark_all(self, action: str, only: Filter) -> None:
         last = 0
         while ids := self._next(only, last, MARK_ROWS):
             found = self._persist(lambda ids=ids: self._actions.ask(  # type: ignore[misc]
@@ -111,7 +110,7 @@ class BulkJob(BackgroundTask):
             self._report(int(found["marked"]))
             last = ids[-1]
 
-    def _pass(self, only: dict[str, Any]) -> bool:
+    def _pass(self, only: Filter) -> bool:
         """Try once to make every row again; return whether a further pass may make more."""
         last, made, unfit = 0, 0, 0
         reasons: dict[str, dict[str, Any]] = {}
@@ -132,10 +131,11 @@ class BulkJob(BackgroundTask):
             self._report(len(found["made"]), unfit=unfit, reasons=list(reasons.values()))
         return bool(made and _MAY_FIT_LATER & set(reasons) and not self._stopping.is_set())
 
-    def _next(self, only: dict[str, Any], after: int, limit: int) -> list[int]:
+    def _next(self, only: Filter, after: int, limit: int) -> list[int]:
         if self._stopping.wait(PAUSE_S):
             return []
-        found = self._persist(lambda: self._actions.ask("quarantine_ids", after=after, limit=limit, **only))
+        found = self._persist(lambda: self._actions.ask(
+            "quarantine_ids", after=after, limit=limit, state=only.state, **only.bulk_arguments()))
         return [int(one) for one in found["ids"]]
 
     def _persist(self, step: Callable[[], dict[str, Any]]) -> dict[str, Any]:

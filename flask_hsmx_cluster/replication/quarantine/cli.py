@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from functools import partial
+from typing import Any
 
 import click
 
@@ -17,6 +18,7 @@ from ...translate import gettext as _
 from ...translate import ngettext
 from ..cli import database
 from . import text as quarantine_words
+from .filter import Filter
 
 #: How often the state of a comparison is asked for, s.
 VERIFY_LOOK_EVERY_S = 0.5
@@ -86,21 +88,12 @@ def quarantine(
     if row is not None:
         found = call("quarantine_row", row_id=row, node=node)
         return print_json(found) if as_json else _print_row(found)
-
-    def ask(after: int, whole: bool = False) -> Json:
-        wanted = "" if state == "all" else state
-        return call("quarantine", after=after, node=node, table=table, state=wanted, batch=rejoin, whole=whole)
-
-    def piece(row_id: int, which: str, column: str, offset: int) -> Json:
-        return call("quarantine_value", row_id=row_id, which=which, column=column, offset=offset, node=node)
-
+    only = Filter(node=node, state="" if state == "all" else state, table=table, batch=rejoin, after=after)
     if export is not None:
-        write = quarantine_words.as_csv if export == "csv" else quarantine_words.as_json
-        rows = quarantine_words.every_row(lambda after: ask(after, True), ask(0, True), piece)
-        for line in write(rows):
+        for line in quarantine_words.export(call, only, export):
             click.echo(line, nl=False)
         return None
-    found = ask(after)
+    found = call("quarantine", **only.page_arguments())
     if as_json:
         return print_json(found)
     for one in found["rows"]:
@@ -168,15 +161,12 @@ def _many(function: Function) -> Function:
 @click.option("--overwrite", is_flag=True, help="Also where the row has been changed meanwhile; of one row only.")
 @_many
 @on_gateway
-def reapply(
-    row_ids: tuple[int, ...], overwrite: bool, everything: bool, table: str, rejoin: str, yes: bool, name: str,
-    as_json: bool,
-) -> None:
+def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, as_json: bool, **many: Any) -> None:
     """Make changes of the quarantine on the active gateway. Ends with 1 if some do not fit."""
     if len(row_ids) != 1:
         if overwrite:
             raise RequestRefused(_("Only one row at a time is overwritten."), _("Name one row."))
-        return _sweep("reapply", row_ids, everything, table, rejoin, yes, name, as_json)
+        return _run_bulk("reapply", row_ids, name, as_json, **many)
     try:
         found = call("reapply", row_id=row_ids[0], overwrite=overwrite, node=node_of(name))
     except DataConflict as error:
@@ -193,12 +183,10 @@ def reapply(
 @click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
 @_many
 @on_gateway
-def discard(
-    row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str, as_json: bool
-) -> None:
+def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
     """Take changes of the quarantine off the list; they stay in the table, marked."""
     if not row_ids:
-        return _sweep("discard", row_ids, everything, table, rejoin, yes, name, as_json)
+        return _run_bulk("discard", row_ids, name, as_json, **many)
     found = call("discard", ids=list(row_ids), node=node_of(name))
     if as_json:
         return print_json(found)
@@ -210,23 +198,21 @@ def discard(
 @click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
 @_many
 @on_gateway
-def restore(
-    row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str, as_json: bool
-) -> None:
+def restore(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
     """Put discarded changes back on the list of what waits."""
-    _sweep("restore", row_ids, everything, table, rejoin, yes, name, as_json)
+    _run_bulk("restore", row_ids, name, as_json, **many)
 
 
-def _sweep(
-    action: str, row_ids: tuple[int, ...], everything: bool, table: str, rejoin: str, yes: bool, name: str,
-    as_json: bool,
+def _run_bulk(
+    action: str, row_ids: tuple[int, ...], name: str, as_json: bool, everything: bool, table: str, rejoin: str,
+    yes: bool,
 ) -> None:
     node = node_of(name)
     if row_ids:
         found = call("sweep", action=action, ids=list(row_ids), node=node)
     elif everything or table or rejoin:
         deed = quarantine_words.deeds()[action]
-        listed = call("quarantine", node=node, table=table, batch=rejoin, state=deed.state, limit=1)
+        listed = call("quarantine", **Filter(node, deed.state, table, rejoin, limit=1).page_arguments())
         if not listed["total"]:
             raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
         if not yes:
@@ -240,12 +226,12 @@ def _sweep(
             say(quarantine_words.sweep(found).text, err=True)
         time.sleep(LOOK_EVERY_S)
         found = call("swept", node=node)
-    _print_swept(found, as_json)
+    _print_outcome(found, as_json)
     if found["error"] or found["unfit"]:
         sys.exit(1)
 
 
-def _print_swept(found: Json, as_json: bool) -> None:
+def _print_outcome(found: Json, as_json: bool) -> None:
     if as_json:
         return print_json(found)
     say(quarantine_words.swept(found))

@@ -37,11 +37,10 @@ from ..pgoutput import (
     lsn_to_int,
 )
 from ..slot_changes import Changes, peek
+from .filter import VALUES, Filter
 
 Operation = Literal["insert", "update", "delete", "truncate"]
 State = Literal["kept", "reapplied", "discarded"]
-#: Where a row's values are.
-VALUES: Final = ("key", "new_row", "old_row")
 #: Values by column, as text; a column that a change left as it was may be missing.
 Values = dict[str, str | None]
 
@@ -151,23 +150,6 @@ class QuarantinedRow:
         plain = dict(vars(self))
         return plain | {"batch": str(self.batch), "committed_at": self.committed_at.isoformat(),
                         "kept_at": self.kept_at.isoformat()}  # fmt: skip
-
-
-@dataclass(frozen=True)
-class Filter:
-    """Which rows are meant; empty fields let everything through.
-
-    :param table: with its schema or without.
-    :param batch: of one rejoin, as hexadecimal digits.
-    :param ids: these rows only.
-    :param upto: no row behind this one: what was kept later was not seen by who chose.
-    """
-
-    state: str = ""
-    table: str = ""
-    batch: str = ""
-    ids: tuple[int, ...] = ()
-    upto: int = 0
 
 
 # Keeping -----------------------------------------------------------------------------------------------------------
@@ -301,12 +283,9 @@ def _named(relation: Relation, row: Row) -> Values:
 # Showing -----------------------------------------------------------------------------------------------------------
 
 
-def stream(
-    own: Connection, only: Filter, *, after: int, limit: int, longest: int
-) -> Generator[QuarantinedRow, None, None]:
+def stream(own: Connection, only: Filter, longest: int) -> Generator[QuarantinedRow, None, None]:
     """Yield rows in the order in which the changes were made, few at a time.
 
-    :param after: id of the last row that was seen already.
     :param longest: characters of each value.
     """
     where, parameters = _where(only)
@@ -314,7 +293,7 @@ def stream(
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE {where} AND id > %s ORDER BY id LIMIT %s"
     with own.transaction(), own.cursor("hsmx_quarantine") as cursor:
         cursor.itersize = SHOW
-        for found in cursor.execute(query.encode(), (*parameters, after, limit)):
+        for found in cursor.execute(query.encode(), (*parameters, only.after, only.limit)):
             yield QuarantinedRow(*found)
 
 
@@ -358,11 +337,11 @@ def piece(own: Connection, row_id: int, which: str, column: str, offset: int, mo
     return None if found is None or found[0] is None else (found[0], found[1])
 
 
-def ids(own: Connection, only: Filter, *, after: int, limit: int) -> list[int]:
+def ids(own: Connection, only: Filter) -> list[int]:
     """Return the rows' ids, in the order in which the changes were made."""
     where, parameters = _where(only)
     query = f"SELECT id FROM hsmx_cluster.quarantine WHERE {where} AND id > %s ORDER BY id LIMIT %s"
-    return [found for (found,) in own.execute(query.encode(), (*parameters, after, limit))]
+    return [found for (found,) in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
 def _columns(longest: int) -> str:

@@ -7,8 +7,9 @@ import io
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from ...errors import ClusterError, DataConflict, Values
@@ -16,6 +17,8 @@ from ...text import status as words
 from ...text.status import size
 from ...translate import gettext as _
 from ...translate import ngettext
+from .filter import STATES as STATES  # for the templates
+from .filter import VALUES, Filter
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (
@@ -28,7 +31,6 @@ SHOWN = 300
 EXPORT_PAUSE_S = 0.02
 #: How often a page is asked for, and the time between, s.
 EXPORT_TRIES, EXPORT_RETRY_S = 5, 1.0
-STATES = ("kept", "reapplied", "discarded", "")
 
 
 @dataclass(frozen=True)
@@ -244,43 +246,45 @@ def reason(kind: str) -> str:
 # ---- exporting ----
 
 
-#: Returns a part of a value: of which row, ``key``, ``new_row`` or ``old_row``, which column, and from where.
-Piece = Callable[[int, str, str, int], dict[str, Any]]
+Call = Callable[..., dict[str, Any]]
 
 
-def every_row(
-    ask: Callable[[int], dict[str, Any]], first: dict[str, Any], piece: Piece
-) -> Iterator[dict[str, Any]]:
-    """Yield the rows of all pages, whole. What is refused once is asked for again: what was written cannot be undone.
+def export(call: Call, only: Filter, form: str) -> Iterator[str]:
+    """Return the lines of an export. The first page is fetched at once, so errors come before the file begins.
 
-    :param ask: returns the page behind a row.
-    :raises ClusterError: it is refused again and again.
+    :param call: calls the agent.
     """
-    found = first
+    only = replace(only, after=0, whole=True)
+    rows = _every_row(call, only, call("quarantine", **only.page_arguments()))
+    return as_csv(rows) if form == "csv" else as_json(rows)
+
+
+def _every_row(call: Call, only: Filter, page: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    piece = partial(call, "quarantine_value", node=only.node)
     while True:
-        yield from (_whole(row, piece) if row["shortened"] else row for row in found["rows"])
-        if (after := found["after"]) is None:
+        yield from (_whole(row, piece) if row["shortened"] else row for row in page["rows"])
+        if page["after"] is None:
             return
-        found = _persist(ask, after)
+        page = _retry(partial(call, "quarantine"), **replace(only, after=page["after"]).page_arguments())
 
 
-def _whole(row: dict[str, Any], piece: Piece) -> dict[str, Any]:
+def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
     """Return a row with the values that were shortened."""
     values = {
         which: row[which] and {
             column: _value(row["id"], which, column, piece) if value and value.endswith("…") else value
             for column, value in row[which].items()
         }
-        for which in ("key", "new_row", "old_row")
+        for which in VALUES
     }  # fmt: skip
     return {**row, **values, "shortened": False}
 
 
-def _value(row_id: int, which: str, column: str, piece: Piece) -> str:
+def _value(row_id: int, which: str, column: str, piece: Call) -> str:
     parts: list[str] = []
     done, length = 0, 1
     while done < length:
-        found = _persist(piece, row_id, which, column, done)
+        found = _retry(piece, row_id=row_id, which=which, column=column, offset=done)
         if not found["text"]:
             break
         parts.append(found["text"])
@@ -288,11 +292,12 @@ def _value(row_id: int, which: str, column: str, piece: Piece) -> str:
     return "".join(parts)
 
 
-def _persist(ask: Callable[..., dict[str, Any]], *arguments: Any) -> dict[str, Any]:
+def _retry(ask: Call, **arguments: Any) -> dict[str, Any]:
+    """Retry a failed request, because a partly written file cannot be taken back."""
     time.sleep(EXPORT_PAUSE_S)
     for tries_left in reversed(range(EXPORT_TRIES)):
         try:
-            return ask(*arguments)
+            return ask(**arguments)
         except ClusterError:
             if not tries_left:
                 raise

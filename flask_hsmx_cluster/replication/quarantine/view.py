@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from typing import Any, Final
 
 from ...errors import DataConflict, RequestRefused
@@ -13,7 +14,8 @@ from ..config import ReplicatorConfig
 from ..connections import Connection, DatabaseFailure, failures, fetch_one
 from ..names import SCHEMA
 from . import archived_copies, reapply, store
-from .store import Filter, QuarantinedRow, State
+from .filter import VALUES, Filter
+from .store import QuarantinedRow, State
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
 PAGE_BYTES: Final = 120_000
@@ -40,32 +42,25 @@ MAKE_S: Final = 1.0
 PIECE: Final = 80_000
 
 
-# Quarantine as it is told to people: in pages, each of them, and each row in it, of bounded size.
+def page(own: Connection, only: Filter, names: Mapping[str, str]) -> dict[str, Any]:
+    """Return a page of rows, with counts by table and by rejoin.
 
-
-def page(
-    own: Connection, only: Filter, *, after: int, limit: int, names: Mapping[str, str], whole: bool = False
-) -> dict[str, Any]:
-    """Return a page of rows, each also in words, and which tables have any.
-
-    :param after: the last page's ``after``.
-    :param names: what gateways are called, by node id.
-    :param whole: with long values, and without any counts, as an export needs them.
+    :param names: gateway names by node id.
     """
     rows: list[dict[str, Any]] = []
     size, following = 0, None
-    most = WHOLE_BYTES if whole else BRIEF_BYTES
+    most = WHOLE_BYTES if only.whole else BRIEF_BYTES
     # A value that was cut is still longer than a row may be: it is seen to have been shortened.
-    with closing(store.stream(own, only, after=after, limit=limit + 1, longest=most + 1)) as found:
+    with closing(store.stream(own, replace(only, limit=only.limit + 1), longest=most + 1)) as found:
         for each in found:
             told = tell(each, names, most)
             size += len(json.dumps(told))
-            if rows and (size > PAGE_BYTES or len(rows) == limit):
+            if rows and (size > PAGE_BYTES or len(rows) == only.limit):
                 following = int(rows[-1]["id"])
                 break
             rows.append(told)
     page = {"after": following, "rows": rows}
-    if whole:
+    if only.whole:
         return page
     tables = [{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))]
     batches = [{"batch": batch, "kept_at": at.isoformat(), "rows": count}
@@ -91,7 +86,7 @@ def tell(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, 
     :param most: bytes of JSON that its values may take.
     """
     told = row.as_dict()
-    values = {name: told[name] for name in ("key", "new_row", "old_row")}
+    values = {name: told[name] for name in VALUES}
     count = sum(len(each) for each in (row.key, row.new_row, row.old_row) if each)
     shortened = len(json.dumps(values)) > most
     if shortened:
@@ -125,13 +120,8 @@ class QuarantineView:
 
     # -- quarantine -------------------------------------------------------------------------------------------
 
-    def page(
-        self, after: int, limit: int, names: dict[str, str], table: str = "", state: str = "kept", batch: str = "",
-        whole: bool = False,
-    ) -> dict[str, Any]:
-        """Return a page of the quarantine, see :func:`.view.page`."""
-        only = Filter(state=state, table=table, batch=batch)
-        return page(self._connection(), only, after=after, limit=limit, names=names, whole=whole)
+    def page(self, names: dict[str, str], **only: Any) -> dict[str, Any]:
+        return page(self._connection(), Filter(**only), names)
 
     def row(self, row_id: int, names: dict[str, str]) -> dict[str, Any]:
         """Return one row of the quarantine."""
@@ -149,11 +139,11 @@ class QuarantineView:
 
     def count(self, **only: Any) -> dict[str, Any]:
         """Return how many rows a filter lets through."""
-        return {"rows": store.count(self._connection(), _filter(only))}
+        return {"rows": store.count(self._connection(), Filter(**only))}
 
-    def ids(self, after: int, limit: int, **only: Any) -> dict[str, Any]:
+    def ids(self, **only: Any) -> dict[str, Any]:
         """Return which rows a filter lets through."""
-        return {"ids": store.ids(self._connection(), _filter(only), after=after, limit=limit)}
+        return {"ids": store.ids(self._connection(), Filter(**only))}
 
     def mark(self, ids: list[int], before: State, after: State) -> dict[str, Any]:
         """Note what became of rows."""
@@ -215,7 +205,3 @@ class QuarantineView:
         """Delete one set of what was put aside; it is gone then."""
         with failures("What was put aside cannot be deleted"):
             return archived_copies.drop(self._connection(), name).as_dict()
-
-
-def _filter(only: dict[str, Any]) -> Filter:
-    return Filter(**{**only, "ids": tuple(only.get("ids", ()))})

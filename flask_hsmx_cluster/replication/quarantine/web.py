@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from flask import Blueprint, Response, flash, redirect, render_template, request, stream_with_context, url_for
@@ -14,9 +16,8 @@ from ...web import forms
 from ...web.access import needs
 from ...web.page import FLASH, Answer, call, demand, page
 from . import text as quarantine_words
+from .filter import Filter
 
-#: Rows of one page.
-PAGE_ROWS = 50
 #: Rows asked for at once by an export; the agent gives fewer where they are long.
 EXPORT_ROWS = 200
 _TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
@@ -34,24 +35,35 @@ def register(blueprint: Blueprint) -> None:
         ("/verify", verify_page, "GET"),
         ("/verify", verify, "POST"),
         ("/verify/progress", verify_progress, "GET"),
+        ("/aside", aside, "GET"),
+        ("/aside/delete", aside_delete_page, "GET"),
+        ("/aside/delete", aside_delete, "POST"),
+        ("/quarantine/many", sweep_page, "GET"),
+        ("/quarantine/many", sweep, "POST"),
+        ("/quarantine/many/progress", sweep_progress, "GET"),
+        ("/quarantine/many/stop", sweep_stop, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    for path, view, method in (
-        ("", aside, "GET"),
-        ("/delete", aside_delete_page, "GET"),
-        ("/delete", aside_delete, "POST"),
-    ):
-        blueprint.add_url_rule(f"/aside{path}", view.__name__, view, methods=[method])
-    for path, view, method in (
-        ("", sweep_page, "GET"),
-        ("", sweep, "POST"),
-        ("/progress", sweep_progress, "GET"),
-        ("/stop", sweep_stop, "POST"),
-    ):
-        blueprint.add_url_rule(f"/quarantine/many{path}", view.__name__, view, methods=[method])
 
 
-# On which of the two gateways data lies, and which rows of it are meant: what the pages about it share.
+def filter_from(fields: Mapping[str, str]) -> Filter:
+    """Return the filter in a query or form. The agent validates it."""
+    return Filter(fields.get("node", ""), fields.get("state", "kept"), fields.get("table", ""), fields.get("batch", ""))
+
+
+def _clipped_filter(fields: Mapping[str, str], **changes: Any) -> Filter:
+    only = filter_from(fields)
+    return replace(only, table=only.table[:200], batch=only.batch[:40], **changes)
+
+
+def _try_call(verb: str, **arguments: Any) -> tuple[dict[str, Any] | None, ClusterError | None]:
+    """Return the reply or the error. A page stays usable while the peer is unreachable."""
+    try:
+        return call(verb, **arguments), None
+    except AgentUnavailable:
+        raise
+    except ClusterError as error:
+        return None, error
 
 
 def gateways_of(status: dict[str, Any]) -> list[dict[str, Any]]:
@@ -106,24 +118,16 @@ def quarantine() -> Answer:
     status = call("status")
     gateways = gateways_of(status)
     node = request.args.get("node") or where_to_look(gateways)
-    table, of = request.args.get("table", "")[:200], request.args.get("state", "kept")
-    after = max(0, request.args.get("after", 0, type=int))
-    batch = request.args.get("batch", "")[:40]
-    problem, found, swept = None, None, None
-    try:
-        found = call("quarantine", node=node, table=table, state=of, batch=batch, after=after, limit=PAGE_ROWS)
-        swept = call("swept", node=node)
-    except AgentUnavailable:
-        raise
-    except ClusterError as error:  # the other gateway may be away: what lies here is a click away
-        problem = error
+    only = _clipped_filter(request.args, node=node, after=max(0, request.args.get("after", 0, type=int)))
+    found, problem = _try_call("quarantine", **only.page_arguments())
+    swept, problem = (None, problem) if problem else _try_call("swept", node=node)
     for one in gateways:
         if found is not None and one["node"] == node:
             one["waiting"] = found["waiting"]
     return page(
-        "quarantine", status=status, gateways=gateways, node=node, name=name_of(gateways, node), table=table, of=of,
-        batch=batch, after=after, found=found, problem=problem, swept=swept, say=quarantine_words,
-        form=forms.ActionForm(formdata=None),
+        "quarantine", status=status, gateways=gateways, node=node, name=name_of(gateways, node), table=only.table,
+        of=only.state, batch=only.batch, after=only.after, found=found, problem=problem, swept=swept,
+        say=quarantine_words, form=forms.ActionForm(formdata=None),
     )  # fmt: skip
 
 
@@ -180,20 +184,8 @@ def exported(form: str) -> Response:
     """
     if form not in _TYPES:
         raise RequestRefused(_("Rows are exported as csv or as json."))
-    node, table = request.args.get("node", ""), request.args.get("table", "")[:200]
-    of, batch = request.args.get("state", "kept"), request.args.get("batch", "")[:40]
-
-    def ask(after: int) -> dict[str, Any]:
-        return call(
-            "quarantine", node=node, table=table, state=of, batch=batch, after=after, limit=EXPORT_ROWS, whole=True)
-
-    def piece(row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
-        return call("quarantine_value", row_id=row_id, which=which, column=column, offset=offset, node=node)
-
-    first = ask(0)  # what is wrong is told before the file begins
-    write = quarantine_words.as_csv if form == "csv" else quarantine_words.as_json
-    rows = quarantine_words.every_row(ask, first, piece)
-    response = Response(stream_with_context(write(rows)), content_type=_TYPES[form])
+    lines = quarantine_words.export(call, _clipped_filter(request.args, limit=EXPORT_ROWS), form)
+    response = Response(stream_with_context(lines), content_type=_TYPES[form])
     response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{form}"'
     response.headers["Cache-Control"] = "no-store"
     return response
@@ -223,13 +215,7 @@ def verify_progress() -> Answer:
 
 
 def _comparison() -> dict[str, Any]:
-    state, problem = None, None
-    try:
-        state = call("verified")
-    except AgentUnavailable:
-        raise
-    except ClusterError as error:  # the passive gateway compares; it may be away
-        problem = error
+    state, problem = _try_call("verified")
     going = quarantine_words.progress(state) if state and state["under_way"] else None
     return {"compared": state, "going": going, "problem": problem, "say": quarantine_words,
             "may": extension().allows("administer"), "form": forms.ActionForm(formdata=None)}
@@ -244,13 +230,7 @@ def aside() -> Answer:
     status = call("status")
     gateways = gateways_of(status)
     node = request.args.get("node") or status["node"]["id"]
-    problem, found = None, None
-    try:
-        found = call("aside", node=node)
-    except AgentUnavailable:
-        raise
-    except ClusterError as error:  # the other gateway may be away: what lies here is a click away
-        problem = error
+    found, problem = _try_call("aside", node=node)
     return page(
         "aside", status=status, gateways=gateways, node=node, name=name_of(gateways, node), found=found,
         problem=problem, say=quarantine_words,
@@ -293,24 +273,21 @@ def sweep_page() -> Answer:
     """Say what it will do, and to how many rows: those that were ticked, or all of a table or of a rejoin."""
     status, node = call("status"), request.args.get("node", "")
     action, deed = _deed(request.args.get("action", ""))
-    table, batch, ids = request.args.get("table", "")[:200], request.args.get("batch", "")[:40], []
-    which, upto = "", 0
     if "all" in request.args:
-        found = call("quarantine", node=node, table=table, batch=batch, state=deed.state, limit=NAMED)
-        total, upto, named = found["total"], found["newest"], [row["text"] for row in found["rows"]]
-        kept_at = next((one["kept_at"] for one in found["batches"] if one["batch"] == batch), "")
-        which = quarantine_words.choice(table, kept_at)
+        only = _clipped_filter(request.args, state=deed.state, limit=NAMED)
+        found = call("quarantine", **only.page_arguments())
+        only, total, named = replace(only, upto=found["newest"]), found["total"], [row["text"] for row in found["rows"]]
+        kept_at = next((batch["kept_at"] for batch in found["batches"] if batch["batch"] == only.batch), "")
     else:
-        ids = row_ids(request.args.getlist("id"))
-        total, table, batch = len(ids), "", ""
-        named = [call("quarantine_row", row_id=row, node=node)["text"] for row in ids[:NAMED]]
+        only = Filter(ids=row_ids(request.args.getlist("id")))
+        total, kept_at = len(only.ids), ""
+        named = [call("quarantine_row", row_id=row, node=node)["text"] for row in only.ids[:NAMED]]
     if not total:
         raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
-    what = " ".join(filter(None, (quarantine_words.changes(total), which)))
+    what = " ".join(filter(None, (quarantine_words.changes(total), quarantine_words.choice(only.table, kept_at))))
     return page(
         "sweep", status=status, node=node, name=name_of(gateways_of(status), node), action=action, deed=deed,
-        what=what, table=table, batch=batch, upto=upto, ids=ids, named=named, total=total,
-        form=forms.ActionForm(formdata=None),
+        what=what, **only.bulk_arguments(), named=named, total=total, form=forms.ActionForm(formdata=None),
     )  # fmt: skip
 
 
@@ -320,13 +297,11 @@ def sweep() -> Answer:
     demand(forms.ActionForm())
     node = request.form.get("node", "")
     action, _found = _deed(request.form.get("action", ""))
-    chosen: dict[str, Any]
     if (upto := request.form.get("upto", 0, type=int)) > 0:
-        table, batch = request.form.get("table", "")[:200], request.form.get("batch", "")[:40]
-        chosen = {"upto": upto, "table": table, "batch": batch}
+        only = _clipped_filter(request.form)
+        call("sweep", action=action, node=node, upto=upto, table=only.table, batch=only.batch)
     else:
-        chosen = {"ids": row_ids(request.form.getlist("id"))}
-    call("sweep", action=action, node=node, **chosen)
+        call("sweep", action=action, node=node, ids=row_ids(request.form.getlist("id")))
     return redirect(url_for(".quarantine", node=node), 303)
 
 

@@ -42,7 +42,7 @@ class Fuzzed(Target):
             lambda: service.quarantine(node=other), lambda: service.quarantine(node=other, whole=True),
             lambda: service.quarantine_row(1, other), lambda: service.quarantine_value(1, "key", "id", 0, other),
             lambda: service.discard([1], other), lambda: service.reapply(1, node=other), lambda: service.swept(other),
-            lambda: service.sweep("discard", [1], node=other), lambda: service.aside(other),
+            lambda: service.sweep("discard", ids=[1], node=other), lambda: service.aside(other),
             lambda: service.aside_delete("x", other), lambda: service._desk.ask_peer(),  # type: ignore[union-attr]
             data.follow, data.compare, data.choose_link, lambda: service.leave(True), service._notifier.look,
             service._files.whole_pass, service._files._exchange_facts, service._files.compare,  # type: ignore[union-attr]

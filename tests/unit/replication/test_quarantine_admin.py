@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.control import result_from_dict
 from flask_hsmx_cluster.errors import ClusterError, DataConflict, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.quarantine import bulk
-from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin, sweep_choice
+from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin, DataVerbs
 from flask_hsmx_cluster.replication.quarantine.bulk import BulkActions, BulkJob, event
 from tests.waiting import within
 
@@ -66,7 +66,7 @@ SWEPT = BulkJob(BulkActions(Link(0).ask, lambda ids: {}, lambda state: None)).st
 
 
 class Wire:
-    """Joins two desks; cut, nobody answers."""
+    """Joins two gateways; cut, nobody answers."""
 
     def __init__(self) -> None:
         self.handlers: dict[str, dict[str, Any]] = {A: {}, B: {}}
@@ -90,9 +90,12 @@ class Two:
     def __init__(self, active: str = A) -> None:
         self.wire, self.events = Wire(), []
         self.link = {A: Link(0), B: Link(2)}
-        self.desk = {node: self._desk(node, active) for node in (A, B)}
+        self.admin = {node: self._admin(node, active) for node in (A, B)}
+        self.verbs = {A: DataVerbs(), B: DataVerbs()}
+        for node, verbs in self.verbs.items():
+            verbs._desk = self.admin[node]
 
-    def _desk(self, node: str, active: str) -> DataAdmin:
+    def _admin(self, node: str, active: str) -> DataAdmin:
         settings = SimpleNamespace(nodes=NODES, peer_of=lambda own: NODES[1] if own == A else NODES[0])
         heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
         cluster: Any = SimpleNamespace(
@@ -113,17 +116,17 @@ def two() -> Two:
 
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
 def test_rows_are_read_where_they_lie(two: Two, asked: str, lies: str) -> None:
-    page = two.desk[asked].quarantine(0, 50, lies, "public.voucher", "kept", "", False)
+    page = two.verbs[asked].quarantine(node=lies, table="public.voucher")
     assert page["node"] == lies and two.done(lies) == ["quarantine"] and two.done(B if lies == A else A) == []
     assert two.link[lies].asked[-1][1]["names"] == {A: "gw-a", B: "gw-b"}
-    assert two.desk[asked].row(7, lies) == {**ROW, "id": 7}
-    assert two.desk[asked].discard([1, 2], lies) == {"discarded": 2}
+    assert two.verbs[asked].quarantine_row(7, lies) == {**ROW, "id": 7}
+    assert two.verbs[asked].discard([1, 2], lies) == {"discarded": 2}
     assert two.events == [(lies, "discarded", "info", "2 changes in quarantine discarded")]
 
 
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
 def test_a_change_is_made_on_the_active_gateway_and_marked_where_it_lies(two: Two, asked: str, lies: str) -> None:
-    two.desk[asked].reapply(7, False, lies, "")
+    two.verbs[asked].reapply(7, False, lies, "")
     assert "make" in two.done(A) and "make" not in two.done(B)
     assert "mark" in two.done(lies) and [kind for _node, kind, *_rest in two.events] == ["reapplied"]
 
@@ -131,9 +134,9 @@ def test_a_change_is_made_on_the_active_gateway_and_marked_where_it_lies(two: Tw
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
 def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(two: Two, asked: str, lies: str) -> None:
     two.link[lies].waiting = 2
-    desk = two.desk[asked]
-    desk.sweep("reapply", sweep_choice("", "", [], 5), lies)
-    assert within(10, lambda: not desk.swept(lies)["under_way"])
+    verbs = two.verbs[asked]
+    verbs.sweep("reapply", lies, upto=5)
+    assert within(10, lambda: not verbs.swept(lies)["under_way"])
     assert {verb for verb in two.done(A) if "make" in verb} == {"make_some"} and "make_some" not in two.done(B)
     assert two.link[lies].marked == [1, 2], "the second one fitted in the second pass"
     assert two.events == [(lies, "reapplied", "info", "2 changes made again on the active gateway", ())]
@@ -145,20 +148,20 @@ def test_discarding_of_many_is_recorded_where_they_lie(
 ) -> None:
     monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
     two.link[lies].waiting = 3
-    two.desk[A].sweep("discard", sweep_choice("public.voucher", "", [], 5), lies)
+    two.verbs[A].sweep("discard", lies, table="public.voucher", upto=5)
     assert within(10, lambda: len(two.events) == 2)
     assert [words[1:4] for words in two.events] == [
         ("discarded", "info", "Discarding changes in quarantine has begun: 3 of public.voucher"),
         ("discarded", "info", "3 changes of public.voucher in quarantine discarded")]
-    assert two.desk[A].sweep_stop(lies)["done"] == 3
+    assert two.verbs[A].sweep_stop(lies)["done"] == 3
 
 
 def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bulk, "RETRY_S", 0.0)
     two.wire.cut = True
-    two.desk[B].sweep("reapply", sweep_choice("", "", [], 5), B)
-    assert within(10, lambda: not two.desk[B].swept(B)["under_way"])
-    assert two.desk[B].swept(B)["error"] == "The other gateway does not answer." and two.link[B].marked == []
+    two.verbs[B].sweep("reapply", B, upto=5)
+    assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
+    assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer." and two.link[B].marked == []
     assert two.events[-1][1:4] == ("reapplied", "warning", "0 changes made again on the active gateway; then it failed")
 
 
@@ -170,14 +173,14 @@ def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
 ) -> None:
     monkeypatch.setattr(bulk, "RETRY_S", 0.0)
     two.wire.handlers[A]["data_make_some"] = lambda _sender, _told: answer
-    two.desk[B].sweep("reapply", sweep_choice("", "", [], 5), B)
-    assert within(10, lambda: not two.desk[B].swept(B)["under_way"])
-    assert two.desk[B].swept(B)["error"] and two.link[B].marked == []
+    two.verbs[B].sweep("reapply", B, upto=5)
+    assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
+    assert two.verbs[B].swept(B)["error"] and two.link[B].marked == []
 
 
-def test_nothing_is_chosen_by_naming_nothing() -> None:
+def test_nothing_is_chosen_by_naming_nothing(two: Two) -> None:
     with pytest.raises(RequestRefused, match="No row was chosen"):
-        sweep_choice("", "", [], 0)
+        two.verbs[A].sweep("discard")
 
 
 def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None:
@@ -191,8 +194,8 @@ def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None
 
 @pytest.mark.parametrize("lies", [A, B])
 def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies: str) -> None:
-    assert two.desk[A].aside(lies) == {**ASIDE, "node": lies}
-    assert two.desk[A].aside_delete("hsmx_cluster_aside", lies)["rows"] == 52
+    assert two.verbs[A].aside(lies) == {**ASIDE, "node": lies}
+    assert two.verbs[A].aside_delete("hsmx_cluster_aside", lies)["rows"] == 52
     assert two.done(lies) == ["aside", "drop_aside"]
     assert two.events == [(lies, "aside_deleted", "info", "What this gateway had put aside was deleted: 2 tables, "
                            "52 rows, kept since 2030-05-06T07:08:09+00:00", ("schema hsmx_cluster_aside",))]
@@ -201,33 +204,33 @@ def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies
 def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
     two.link[A].conflict = DataConflict("It was changed.", kind="changed", present={"id": "1"}, seen="f" * 64)
     with pytest.raises(DataConflict) as caught:
-        two.desk[A].reapply(7, False, B, "")
+        two.verbs[A].reapply(7, False, B, "")
     assert caught.value.present == {"id": "1"} and "mark" not in two.done(B) and two.events == []
 
 
 def test_overwriting_says_which_row_was_seen(two: Two) -> None:
-    two.desk[A].reapply(7, True, B, "f" * 64)
+    two.verbs[A].reapply(7, True, B, "f" * 64)
     (made,) = [arguments for verb, arguments in two.link[A].asked if verb == "make"]
     assert (made["overwrite"], made["seen"]) == (True, "f" * 64)
     assert "in place of the present one" in two.events[0][3]
 
 
 def test_another_gateway_than_the_two_is_refused(two: Two) -> None:
-    for ask in (lambda: two.desk[A].row(1, "c" * 32), lambda: two.desk[A].discard([1], "'; DROP TABLE x")):
+    for ask in (lambda: two.verbs[A].quarantine_row(1, "c" * 32), lambda: two.verbs[A].discard([1], "'; DROP TABLE x")):
         with pytest.raises(RequestRefused, match="no such gateway"):
             ask()
 
 
 def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
-    desk = two.desk[A]
-    assert [one["waiting"] for one in desk.quarantine_status()] == [0, None], "not known yet"
-    assert desk.alarms() == []
-    desk.ask_peer()
-    assert [(one["name"], one["waiting"]) for one in desk.quarantine_status()] == [("gw-a", 0), ("gw-b", 2)]
-    ((key, severity, text, remedy),) = desk.alarms()
+    admin = two.admin[A]
+    assert [one["waiting"] for one in admin.quarantine_status()] == [0, None], "not known yet"
+    assert admin.alarms() == []
+    admin.ask_peer()
+    assert [(one["name"], one["waiting"]) for one in admin.quarantine_status()] == [("gw-a", 0), ("gw-b", 2)]
+    ((key, severity, text, remedy),) = admin.alarms()
     assert severity == "warning" and text.startswith("2 changes that gw-b wrote") and remedy and B[:8] in key
     two.wire.cut = True
-    assert desk.ask_peer().startswith("not known") and desk.alarms(), "what was seen last may be so still"
+    assert admin.ask_peer().startswith("not known") and admin.alarms(), "what was seen last may be so still"
 
 
 @pytest.mark.parametrize(
@@ -275,16 +278,17 @@ STEP = {"table": "x", "tables_done": 0, "tables": 1, "all_rows": 1, "all_expecte
 
 @pytest.mark.parametrize("whole", [True, False])
 def test_what_a_broken_gateway_answers_breaks_no_page(two: Two, whole: bool) -> None:
-    desk, handlers = two.desk[A], two.wire.handlers[B]
+    verbs, handlers = two.verbs[A], two.wire.handlers[B]
 
     def told(verb: str, answer: Any) -> Any:
         handlers[verb] = lambda _sender, _told: answer
-        return {"data_quarantine": lambda: desk.quarantine(0, 50, B, "", "kept", "", whole),
-                "data_row": lambda: desk.row(1, B), "data_look": desk.verified, "data_verify": desk.verify,
-                "data_discard": lambda: desk.discard([1], B), "data_swept": lambda: desk.swept(B),
-                "data_value": lambda: desk.value(1, "key", "id", 0, B),
-                "data_aside": lambda: desk.aside(B),
-                "data_aside_delete": lambda: desk.aside_delete("x", B)}[verb]  # fmt: skip
+        return {"data_quarantine": lambda: verbs.quarantine(node=B, whole=whole),
+                "data_row": lambda: verbs.quarantine_row(1, B), "data_look": verbs.verified,
+                "data_verify": verbs.verify,
+                "data_discard": lambda: verbs.discard([1], B), "data_swept": lambda: verbs.swept(B),
+                "data_value": lambda: verbs.quarantine_value(1, "key", "id", 0, B),
+                "data_aside": lambda: verbs.aside(B),
+                "data_aside_delete": lambda: verbs.aside_delete("x", B)}[verb]  # fmt: skip
 
     good = [("data_quarantine", PAGE), ("data_row", ROW), ("data_look", {"verify": {**COMPARED, "result": RESULT}}),
             ("data_verify", {**COMPARED, "progress": STEP}), ("data_discard", {"discarded": 1}),
@@ -317,15 +321,15 @@ def test_an_answer_without_an_object_is_none(result: object) -> None:
 
 
 def test_the_comparison_runs_on_the_passive_gateway(two: Two) -> None:
-    assert two.desk[A].verify()["under_way"] and two.desk[B].verify()["under_way"]
+    assert two.verbs[A].verify()["under_way"] and two.verbs[B].verify()["under_way"]
     assert two.done(A) == [] and two.done(B) == ["verify", "verify"]
-    assert two.desk[A].verified()["is"] == two.desk[B].verified()["is"] == id(two.link[B])
+    assert two.verbs[A].verified()["is"] == two.verbs[B].verified()["is"] == id(two.link[B])
 
 
 def test_news_are_recorded_once(two: Two) -> None:
-    desk = two.desk[B]
-    desk.note_news()
+    admin = two.admin[B]
+    admin.note_news()
     two.link[B].waiting = 5
-    desk.note_news()
-    desk.note_news()
+    admin.note_news()
+    admin.note_news()
     assert [kind for _node, kind, *_rest in two.events] == ["quarantined"]

@@ -1,0 +1,32 @@
+"""The selection of quarantined rows, shared by the web app, the agent and the worker."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+STATES = ("kept", "reapplied", "discarded", "")
+#: The fields of a quarantined row that hold column values.
+VALUES = ("key", "new_row", "old_row")
+
+
+@dataclass(frozen=True)
+class Filter:
+    """Selects rows; an empty condition matches all. Between processes its fields travel as flat arguments."""
+
+    node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
+    state: str = "kept"
+    table: str = ""  #: with or without its schema
+    batch: str = ""  #: the id of one rejoin
+    ids: Sequence[int] = ()
+    upto: int = 0  #: the newest row that the operator has seen
+    after: int = 0  #: the last row of the previous page
+    limit: int = 50
+    whole: bool = False  #: for exports: long values, and no counts
+
+    def page_arguments(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name not in ("ids", "upto")}
+
+    def bulk_arguments(self) -> dict[str, Any]:
+        return {"table": self.table, "batch": self.batch, "ids": list(self.ids), "upto": self.upto}
