@@ -41,10 +41,9 @@ from .connections import (
 from .names import SUBSCRIPTION
 from .pgoutput import Decoder
 from .promotion import Fork
-from .quarantine.store import Kept, Slot, Source, keep
+from .quarantine.store import Changes, Kept, Slot, Source, keep, peek
 from .row_resync import Replacement
 from .scope import Scope
-from .slot_changes import Changes, peek
 
 Way = Literal["resume", "replace", "compare"]
 
