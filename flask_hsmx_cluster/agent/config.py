@@ -6,18 +6,15 @@ import json
 import logging
 import socket
 from contextlib import suppress
-from dataclasses import asdict, dataclass, fields
-from pathlib import Path
-from typing import Any
+from dataclasses import dataclass
+from typing import Annotated
 
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
-from ..arbiter.config import ArbiterConfig
 from ..errors import ConfigError
 from ..files.config import Files
-from ..replication.scope import Scope
-from ..services.config import ServicesConfig
+from ..settings.values import PortNumber, matches, one_of, read, write
 
 #: TCP port of PostgreSQL, where nothing else is said.
 POSTGRESQL = 5432
@@ -25,7 +22,7 @@ POSTGRESQL = 5432
 
 @dataclass(frozen=True)
 class AgentConfig:
-    """Configuration of one agent.
+    """Configuration of one agent. :meth:`flask_hsmx_cluster.config.Config.load` has validated the values.
 
     :param state_dir: directory of the node store, the control socket and the lock.
     :param control_socket: path of the Unix socket on which the agent is asked.
@@ -52,17 +49,19 @@ class AgentConfig:
     :param arbiter: a third party that gateways ask when they do not hear each other, in its JSON form; empty: none.
     """
 
-    state_dir: str
-    control_socket: str
+    refuses_unknown_keys = True
+
+    state_dir: Annotated[str, matches("/.*")]
+    control_socket: Annotated[str, matches("/.*")]
     firmware_version: str
     peer_path: str = "/network/cluster/peer"
     pair_path: str = "/network/cluster/pair"
-    http_port: int = 80
-    heartbeat_port: int = 5555
+    http_port: PortNumber = 80
+    heartbeat_port: PortNumber = 5555
     allowed_uids: tuple[int, ...] = ()
     database_url: str | None = None
     node_name: str = ""
-    log_level: str = "INFO"
+    log_level: Annotated[str, one_of(*logging.getLevelNamesMapping())] = "INFO"
     scope: str = ""
     synchronous: bool = True
     conntrack: str = ""
@@ -76,32 +75,8 @@ class AgentConfig:
     arbiter: str = ""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "allowed_uids", tuple(self.allowed_uids))
         if not self.node_name:
             object.__setattr__(self, "node_name", socket.gethostname())
-        for key in ("state_dir", "control_socket"):
-            if not Path(getattr(self, key)).is_absolute():
-                raise ConfigError(f"The agent's {key} is not an absolute path.", f"Set HSMX_CLUSTER_{key.upper()}.")
-        for key in ("http_port", "heartbeat_port"):
-            if not 1 <= getattr(self, key) <= 65535:
-                raise ConfigError(f"The agent's {key} is not a port number.", f"Set HSMX_CLUSTER_{key.upper()}.")
-        if not isinstance(logging.getLevelName(self.log_level), int):
-            raise ConfigError(
-                f"{self.log_level!r} is not a log level.",
-                "Set HSMX_CLUSTER_LOG_LEVEL to INFO or another level.",
-            )
-        if self.own_addresses not in ("agent", "host"):
-            raise ConfigError("Own addresses are set by the agent or by the host.", "See HSMX_CLUSTER_OWN_ADDRESSES.")
-        if self.firewall not in ("off", "table"):
-            raise ConfigError("The firewall is off, or a table.", "See HSMX_CLUSTER_FIREWALL.")
-        if self.scope:
-            Scope.from_json(self.scope)
-        if self.services:
-            ServicesConfig.from_json(self.services)
-        if self.files:
-            Files.from_json(self.files)
-        if self.arbiter:
-            ArbiterConfig.from_json(self.arbiter)
 
     @property
     def stated_files(self) -> Files:
@@ -118,32 +93,15 @@ class AgentConfig:
 
     def to_json(self) -> str:
         """Return the form in which the configuration is handed to the agent's process."""
-        return json.dumps(asdict(self))
+        return json.dumps(write(self))
 
     @classmethod
     def from_json(cls, text: str | bytes) -> AgentConfig:
         """Return the configuration from its JSON form; anything malformed raises :class:`ConfigError`."""
         try:
-            data = json.loads(text)
-            for field in fields(cls):
-                if field.name in data:
-                    _check_kind(field.name, data[field.name])
-            return cls(**data)
-        except (TypeError, ValueError, AttributeError) as error:
+            return read(cls, json.loads(text))
+        except ValueError as error:
             raise ConfigError(
                 f"The agent's configuration cannot be read: {error}",
                 "Start the agent with `flask cluster agent`.",
             ) from None
-
-
-def _check_kind(name: str, value: Any) -> None:
-    if name == "allowed_uids":
-        kind_fits = isinstance(value, list) and all(type(uid) is int for uid in value)
-    elif name in ("http_port", "heartbeat_port"):
-        kind_fits = type(value) is int
-    elif name == "synchronous":
-        kind_fits = type(value) is bool
-    else:
-        kind_fits = isinstance(value, str) or (name == "database_url" and value is None)
-    if not kind_fits:
-        raise ValueError(f"{name} has the wrong type")

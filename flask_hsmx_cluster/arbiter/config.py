@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Any, Self
+from typing import Self
 from urllib.parse import urlsplit
 
 from ..errors import ConfigError
+from ..settings.values import read, write
 
 #: Members of etcd that may be named.
 MOST_ENDPOINTS = 9
@@ -24,6 +25,8 @@ class ArbiterConfig:
     :param required: rather no gateway serves than two.
     """
 
+    refuses_unknown_keys = True
+
     endpoints: tuple[str, ...]
     ca: str
     certificate: str
@@ -31,7 +34,7 @@ class ArbiterConfig:
     required: bool = False
 
     def to_json(self) -> str:
-        return json.dumps(asdict(self))
+        return json.dumps(write(self))
 
     @classmethod
     def from_json(cls, text: str) -> Self:
@@ -40,13 +43,12 @@ class ArbiterConfig:
         :raises ConfigError: it is malformed.
         """
         try:
-            told: dict[str, Any] = json.loads(text)
-            found = cls(**{**told, "endpoints": tuple(told["endpoints"])})
-            for endpoint in found.endpoints:
+            config = read(cls, json.loads(text))
+            for endpoint in config.endpoints:
                 address_of(endpoint)
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            return config
+        except (ValueError, TypeError) as error:
             raise ConfigError(f"What is stated of the arbiter cannot be read: {error!r:.100}") from None
-        return found
 
 
 def address_of(endpoint: str) -> tuple[str, int]:

@@ -6,10 +6,11 @@ import json
 import os
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, fields
-from typing import Any, Literal, Self
+from dataclasses import dataclass, fields
+from typing import Annotated, Literal, Self
 
 from ..errors import ConfigError
+from ..settings.values import REQUIRED, Json, read, write
 
 #: Where files arrive before they are renamed: rsync's temporary ones, and those that are whole and wait.
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
@@ -150,7 +151,9 @@ class Files:
     :param every_s: between two full passes, s.
     """
 
-    trees: tuple[Tree, ...] = ()
+    refuses_unknown_keys = True
+
+    trees: Annotated[tuple[Annotated[Tree, tree_from], ...], REQUIRED] = ()
     ssh_port: int = 22
     ssh_host_key: str = "/etc/ssh/ssh_host_ed25519_key.pub"
     rsync_port: int = 873
@@ -160,7 +163,7 @@ class Files:
         check_together(self.trees)
 
     def to_json(self) -> str:
-        return json.dumps(asdict(self))
+        return json.dumps(write(self))
 
     @classmethod
     def from_json(cls, text: str) -> Self:
@@ -169,9 +172,8 @@ class Files:
         :raises ConfigError: it is malformed.
         """
         try:
-            told = json.loads(text)
-            return cls(**{**told, "trees": tuple(tree_from(one) for one in told["trees"])})
-        except (ValueError, KeyError, TypeError) as error:
+            return read(cls, json.loads(text))
+        except (ValueError, TypeError) as error:
             raise ConfigError(f"What is declared of files cannot be read: {error!r:.100}") from None
 
 
@@ -189,7 +191,7 @@ def tree_from(told: object) -> Tree:
     for name in ("name", "path"):
         if name not in told:
             raise ConfigError(f"Files {told.get('name', '')!r:.60}: {name} is missing.", "State it.")
-    values: dict[str, Any] = {key: tuple(value) if isinstance(value, list) else value for key, value in told.items()}
+    values: Json = {key: tuple(value) if isinstance(value, list) else value for key, value in told.items()}
     return Tree(**values)
 
 

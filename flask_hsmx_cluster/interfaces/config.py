@@ -9,17 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv6Interface, ip_interface
-from typing import Any
+from typing import Annotated
 
-from ..settings.values import flag, text
-
-Interface = IPv4Interface | IPv6Interface
+from ..settings.values import Interface as Interface
+from ..settings.values import Json, Text, max_length, read
 
 MAX_INTERFACES = 64
 #: Own addresses of one gateway on one port.
 MAX_ADDRESSES = 8
-#: Key of the dict form. Without any it is left out: the digest of older settings stays what it was.
 KEY = "interfaces"
 
 
@@ -32,8 +29,8 @@ class NetworkInterface:
     :param apart: the operator ticked that the two gateways need not be in one subnet here.
     """
 
-    port: str
-    addresses: Mapping[str, tuple[Interface, ...]]
+    port: Text
+    addresses: Annotated[Mapping[Text, Annotated[tuple[Interface, ...], max_length(MAX_ADDRESSES)]], max_length(2)]
     apart: bool = False
 
 
@@ -51,36 +48,10 @@ def without(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[Netwo
     return tuple(one for one in rest if one.addresses)
 
 
-def to_dict(interfaces: Sequence[NetworkInterface]) -> dict[str, Any]:
-    """Return the dict form, with its key, of which nothing is left where there are none."""
-    rows = [
-        {"port": one.port, "addresses": {node: list(map(str, each)) for node, each in one.addresses.items()},
-         "apart": one.apart}
-        for one in interfaces
-    ]
-    return {KEY: rows} if rows else {}
-
-
-def from_dict(data: Mapping[str, Any]) -> tuple[NetworkInterface, ...]:
-    """Return the field of the settings, sorted by port.
-
-    :raises ValueError, TypeError, KeyError, AttributeError: something in it is malformed.
-    """
-    rows = data.get(KEY, [])
-    if not isinstance(rows, list) or len(rows) > MAX_INTERFACES:
-        raise ValueError(f"{KEY}: no list of at most {MAX_INTERFACES} entries")
+def read_interfaces(data: object) -> tuple[NetworkInterface, ...]:
+    """Read interfaces in canonical form: sorted, and without empty entries."""
     found = []
-    for row in rows:
-        apart = flag(row.get("apart", False))
-        addresses = {text(node): _addresses(each) for node, each in sorted(row["addresses"].items()) if each}
-        if len(addresses) > 2:
-            raise ValueError("more than two gateways")
-        if addresses:
-            found.append(NetworkInterface(text(row["port"]), addresses, apart))
-    return tuple(sorted(found, key=lambda one: one.port))
-
-
-def _addresses(items: object) -> tuple[Interface, ...]:
-    if not isinstance(items, list) or len(items) > MAX_ADDRESSES:
-        raise ValueError(f"no list of at most {MAX_ADDRESSES} addresses")
-    return tuple(ip_interface(text(item)) for item in items)
+    for row in read(list[Json], data):
+        addresses = {node: own for node, own in sorted(read(Json, row.get("addresses")).items()) if own}
+        found.append(read(NetworkInterface, {**row, "addresses": addresses}))
+    return tuple(sorted((entry for entry in found if entry.addresses), key=lambda entry: entry.port))

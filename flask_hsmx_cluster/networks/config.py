@@ -6,27 +6,13 @@ them up while the database is down.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from ipaddress import (
-    IPv4Address,
-    IPv4Interface,
-    IPv4Network,
-    IPv6Address,
-    IPv6Interface,
-    IPv6Network,
-    ip_address,
-    ip_interface,
-    ip_network,
-)
-from typing import Any, TypeVar
+from typing import Annotated
 
-from ..settings.values import text
-
-Interface = IPv4Interface | IPv6Interface
-Address = IPv4Address | IPv6Address
-AnyNetwork = IPv4Network | IPv6Network
-T = TypeVar("T")
+from ..settings.values import OMIT_DEFAULT, Constraint, Text, one_of
+from ..settings.values import Address as Address
+from ..settings.values import AnyNetwork as AnyNetwork
+from ..settings.values import Interface as Interface
 
 MAX_NETWORKS = 256
 MAX_ALIASES = 2000
@@ -40,10 +26,10 @@ MAX_WORDS = 64
 ADVERTISE = ("", "slaac", "stateless-dhcp", "dhcp")
 #: Advertised networks of a port: they must fit into one packet.
 MAX_ADVERTISED = 16
-#: Keys of the dict form, in order. One that is missing is empty, and an empty one is left out: so the settings of a
-#: cluster without them have the same digest as before there were any, and an older version, which would drop them,
-#: refuses settings that have them, because they do not match their signature.
+#: Their keys in the settings.
 KEYS = ("networks", "aliases", "routes")
+#: The kernel takes no route with a zone (``fe80::1%lan0``).
+_NO_ZONE = Constraint(lambda text: "%" not in text, "an address that names no port")
 
 
 @dataclass(frozen=True)
@@ -58,10 +44,10 @@ class Network:
     """
 
     address: Interface
-    port: str
-    name: str = ""
-    advertise: str = ""
-    dns: Address | None = None
+    port: Text
+    name: Text = ""
+    advertise: Annotated[str, one_of(*ADVERTISE), OMIT_DEFAULT] = ""
+    dns: Annotated[Annotated[Address, _NO_ZONE] | None, OMIT_DEFAULT] = None
 
     @property
     def autonomous(self) -> bool:
@@ -77,8 +63,8 @@ class Alias:
     """
 
     address: Interface
-    port: str
-    note: str = ""
+    port: Text
+    note: Text = ""
 
 
 @dataclass(frozen=True)
@@ -89,57 +75,6 @@ class Route:
     :param port: the port of the address, or None: whichever has it.
     """
 
-    destination: AnyNetwork
-    via: Address
-    port: str | None = None
-
-
-def to_dict(networks: tuple[Network, ...], aliases: tuple[Alias, ...], routes: tuple[Route, ...]) -> dict[str, Any]:
-    """Return the dict form of those keys that are not empty."""
-    found = {
-        "networks": [
-            {"address": str(one.address), "port": one.port, "name": one.name,
-             **({"advertise": one.advertise} if one.advertise else {}), **({"dns": str(one.dns)} if one.dns else {})}
-            for one in networks
-        ],
-        "aliases": [{"address": str(one.address), "port": one.port, "note": one.note} for one in aliases],
-        "routes": [{"destination": str(one.destination), "via": str(one.via), "port": one.port} for one in routes],
-    }
-    return {key: rows for key, rows in found.items() if rows}
-
-
-def from_dict(data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the three fields of the settings.
-
-    :raises ValueError, TypeError, KeyError, AttributeError: something in it is malformed.
-    """
-    return {
-        "networks": _rows(data, "networks", MAX_NETWORKS, lambda row: Network(
-            ip_interface(text(row["address"])), text(row["port"]), text(row.get("name", "")), _advertise(row),
-            None if row.get("dns") is None else ip_address(_plain(row["dns"])))),
-        "aliases": _rows(data, "aliases", MAX_ALIASES, lambda row: Alias(
-            ip_interface(text(row["address"])), text(row["port"]), text(row.get("note", "")))),
-        "routes": _rows(data, "routes", MAX_ROUTES, lambda row: Route(
-            ip_network(_plain(row["destination"])), ip_address(_plain(row["via"])),
-            None if row.get("port") is None else text(row["port"]))),
-    }
-
-
-def _rows(data: Mapping[str, Any], key: str, most: int, read: Callable[[Any], T]) -> tuple[T, ...]:
-    rows = data.get(key, [])
-    if not isinstance(rows, list) or len(rows) > most:
-        raise ValueError(f"{key}: no list of at most {most} entries")
-    return tuple(read(row) for row in rows)
-
-
-def _advertise(row: Mapping[str, Any]) -> str:
-    if (found := text(row.get("advertise", ""))) not in ADVERTISE:
-        raise ValueError(f"no kind of router advertisements: {found:.60}")
-    return found
-
-
-def _plain(value: object) -> str:
-    """Return a text that names no port (``fe80::1%lan0``): a route could not be told to the kernel that way."""
-    if "%" in (found := text(value)):
-        raise ValueError(f"an address names a port: {found:.60}")
-    return found
+    destination: Annotated[AnyNetwork, _NO_ZONE]
+    via: Annotated[Address, _NO_ZONE]
+    port: Text | None = None

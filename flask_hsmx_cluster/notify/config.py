@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import SplitResult, urlsplit
 
-from ..settings.values import few
+from ..settings.values import Count, Json, max_length, printable, read, write
 
 KEY = "notify"
 KINDS = ("mail", "webhook", "syslog")
@@ -23,6 +23,7 @@ MAX_TARGETS = 8
 MAX_RECIPIENTS = 8
 #: Longest address, password and other text, characters.
 LONGEST = 200
+_Text = Annotated[str, printable(LONGEST)]
 #: The same alarm is told again at the earliest after: lowest, usual and highest, minutes.
 REPEAT_MIN = (1, 30, 1440)
 #: A reminder of an alarm that lasts after: lowest (0: never), usual and highest, hours.
@@ -48,65 +49,39 @@ class Target:
     :param remind_h: a reminder while an alarm lasts, hours; 0: none.
     """
 
-    name: str
-    kind: str
-    address: str
-    user: str = ""
-    password: str = field(default="", repr=False)
-    security: str = "starttls"
-    sender: str = ""
-    recipients: tuple[str, ...] = ()
-    fingerprint: str = ""
-    least: str = "warning"
-    repeat_min: int = REPEAT_MIN[1]
-    remind_h: int = REMIND_H[1]
+    refuses_unknown_keys = True
+
+    name: _Text = ""
+    kind: _Text = ""
+    address: _Text = ""
+    user: _Text = ""
+    password: _Text = field(default="", repr=False)
+    security: _Text = "starttls"
+    sender: _Text = ""
+    recipients: Annotated[tuple[_Text, ...], max_length(MAX_RECIPIENTS)] = ()
+    fingerprint: _Text = ""
+    least: _Text = "warning"
+    repeat_min: Count = REPEAT_MIN[1]
+    remind_h: Count = REMIND_H[1]
     enabled: bool = True
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> Json:
         """Return the dict form, with the password."""
-        return {**vars(self), "recipients": list(self.recipients)}
+        return dict(write(self))
 
     @classmethod
     def from_dict(cls, row: Mapping[str, Any]) -> Target:
-        """Return a target from its dict form.
-
-        :raises ValueError, TypeError, KeyError, AttributeError: it is malformed; a password is not repeated.
-        """
-        plain = cls("", "", "")
-        if unknown := set(row) - set(vars(plain)):
-            raise ValueError(f"a notification target has no {min(map(str, unknown))[:40]}")
-        words = {key: _text(key, row.get(key, getattr(plain, key))) for key, value in vars(plain).items()
-                 if isinstance(value, str)}  # fmt: skip
-        return cls(
-            **words,
-            recipients=tuple(_text("recipients", one) for one in few(_list(row.get("recipients", [])), MAX_RECIPIENTS)),
-            repeat_min=_number(row.get("repeat_min", plain.repeat_min)),
-            remind_h=_number(row.get("remind_h", plain.remind_h)),
-            enabled=_flag(row.get("enabled", True)),
-        )
+        return read(cls, row)
 
 
-def to_dict(targets: tuple[Target, ...]) -> dict[str, Any]:
-    """Return the dict form with passwords; without targets there is no key, so that older digests stay equal."""
-    return {KEY: [one.as_dict() for one in targets]} if targets else {}
-
-
-def from_dict(data: Mapping[str, Any]) -> tuple[Target, ...]:
-    """Return the field of the settings.
-
-    :raises ValueError, TypeError, KeyError, AttributeError: something in it is malformed; a password is not repeated.
-    """
-    return tuple(Target.from_dict(row) for row in few(_list(data.get(KEY, [])), MAX_TARGETS))
-
-
-def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
+def masked(settings: Mapping[str, Any]) -> Json:
     """Return settings in dict form as they may be shown: without passwords."""
     if KEY not in settings:
         return dict(settings)
     return {**settings, KEY: [{**row, "password": ""} for row in settings[KEY]]}
 
 
-def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> dict[str, Any]:
+def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
     """Return settings in dict form where the passwords that are left empty are the stored ones.
 
     A stored one goes with what it was typed for only: for another server, user or kind of protection it has to be typed
@@ -173,27 +148,3 @@ def _host_and_port(url: SplitResult, usual: int) -> tuple[str, int]:
 
 def _identity(row: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(str(row.get(key) or "") for key in ("name", "kind", "address", "user", "security", "fingerprint"))
-
-
-def _text(key: str, value: object) -> str:
-    if not isinstance(value, str) or len(value) > LONGEST or not value.isprintable():
-        raise ValueError(f"a notification target's {key} is no short printable text")
-    return value
-
-
-def _number(value: object) -> int:
-    if type(value) is not int or not 0 <= value < 2**31:
-        raise ValueError("a notification target's numbers")
-    return value
-
-
-def _flag(value: object) -> bool:
-    if not isinstance(value, bool):
-        raise ValueError("a notification target's tick")
-    return value
-
-
-def _list(value: object) -> list[Any]:
-    if not isinstance(value, list):
-        raise ValueError("no list")
-    return value

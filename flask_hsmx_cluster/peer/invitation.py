@@ -22,7 +22,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import ip_interface
 from typing import Any
@@ -31,7 +31,6 @@ from ..agent.cluster import Cluster
 from ..agent.store.store import PairingState, PeerFacts, wall_time
 from ..control import read_json
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
-from ..heartbeat.topology import Key
 from ..interfaces import config as interfaces_config
 from ..linux.clock import boot_time_s
 from ..preflight import checks
@@ -43,6 +42,7 @@ from ..replication.preflight import DatabaseFacts, GatewayData
 from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
 from ..settings.revisions import Heads
+from ..settings.values import Json, write
 from . import pairing
 from .rpc import PeerRPC
 
@@ -114,10 +114,6 @@ def without(settings: Settings, node_id: str) -> Settings:
     )
 
 
-def _keys_dict(keys: Iterable[Key]) -> list[dict[str, Any]]:
-    return [{"key_id": key.key_id, "secret": key.secret.hex()} for key in keys]
-
-
 @dataclass
 class _Guest:
     """The gateway that is joining.
@@ -146,7 +142,7 @@ class Creator:
         self._window: EchoWindow | None = None
         exchange.handle("joined", self._on_joined, strangers=True)
 
-    def new_code(self) -> dict[str, Any]:
+    def new_code(self) -> Json:
         """Return a new code; the former one is dead.
 
         :raises RequestRefused: not in a cluster, or it has two gateways.
@@ -164,7 +160,7 @@ class Creator:
             self._offerer = None
         return {"code": code, "expires_in_s": pairing.LIFETIME_S}
 
-    def status(self) -> dict[str, Any] | None:
+    def status(self) -> Json | None:
         """Return the state of the living code as the verb ``status`` does."""
         state = self._cluster.store.pairing()
         left_s = state.expires_at_s - boot_time_s() if state else 0
@@ -227,7 +223,7 @@ class Creator:
         try:
             data = read_json(payload)
             result = handlers[data["verb"]](joiner, data["arguments"])
-            answer: dict[str, Any] = {"ok": True, "result": result}
+            answer: Json = {"ok": True, "result": result}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
         except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -240,7 +236,7 @@ class Creator:
             answer = {"ok": False, "error": refused.as_dict()}
         return json.dumps(answer).encode()
 
-    def _introduce(self, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _introduce(self, joiner: str, arguments: Json) -> Json:
         facts = Facts.from_dict(arguments["facts"])
         if facts.node_id != joiner:
             raise ValueError("node id")
@@ -254,13 +250,13 @@ class Creator:
         told = replace(own, in_cluster=False)
         return {"facts": told.to_dict(), "settings": to_dict(heads.applied.settings), "member": member}
 
-    def _survey(self, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _survey(self, joiner: str, arguments: Json) -> Json:
         guest, told = self._guest_of(joiner), arguments["database"]
         guest.database = None if told is None else DatabaseFacts.from_dict(told)
         own = self._own_database(self._settings_with(guest)).database
         return {"database": None if own is None else own.to_dict()}
 
-    def _layouts(self, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _layouts(self, joiner: str, arguments: Json) -> Json:
         self._guest_of(joiner)
         names = [str(name) for name in arguments["names"]][: replication_preflight.LAYOUTS_MOST]
         found = self._data.layouts(names) if self._data else {}
@@ -272,7 +268,7 @@ class Creator:
             self._cluster.config.node_name, replication_preflight.identified(found, self._cluster.node_id)
         )
 
-    def _echo(self, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _echo(self, joiner: str, arguments: Json) -> Json:
         guest = self._guest_of(joiner)
         token = bytes.fromhex(arguments["token"])
         if len(token) != 32:
@@ -286,12 +282,12 @@ class Creator:
         guest.window.start(2 * checks.ECHO_WINDOW_S)
         return {}
 
-    def _echo_result(self, joiner: str, _arguments: dict[str, Any]) -> dict[str, Any]:
+    def _echo_result(self, joiner: str, _arguments: Json) -> Json:
         guest = self._guest_of(joiner)
         heard = guest.window.result() if guest.window else []
         return {"heard": heard}
 
-    def _propose(self, joiner: str, _arguments: dict[str, Any]) -> dict[str, Any]:
+    def _propose(self, joiner: str, _arguments: Json) -> Json:
         guest, cluster = self._guest_of(joiner), self._cluster
         settings = self._settings_with(guest)
         ports = cluster.hot.ports()
@@ -322,8 +318,8 @@ class Creator:
         return {
             "revision": revision.to_dict(),
             "lineage": list(lineage),
-            "keys": _keys_dict(cluster.store.keys()),
-            "retired_keys": _keys_dict(cluster.store.retired_keys()),
+            "keys": write(cluster.store.keys()),
+            "retired_keys": write(cluster.store.retired_keys()),
             "facts": cluster.peer_facts_of_self().__dict__,
         }
 
@@ -336,7 +332,7 @@ class Creator:
             routes = routes_between(settings, self._cluster.node_id, guest.facts.node_id)
             yield from replication_preflight.check_port(routes, guest.database.port, guest.facts.name)
 
-    def _commit(self, joiner: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _commit(self, joiner: str, arguments: Json) -> Json:
         guest, cluster, digest = self._guest_of(joiner), self._cluster, str(arguments["digest"])
         facts = guest.facts
         with cluster.change(), cluster.state_lock:
@@ -357,7 +353,7 @@ class Creator:
             self._use_up_code(joiner)
         return {"done": True}
 
-    def _abort(self, joiner: str, _arguments: dict[str, Any]) -> dict[str, Any]:
+    def _abort(self, joiner: str, _arguments: Json) -> Json:
         self._guest_of(joiner)
         with self._cluster.state_lock:
             heads = self._cluster.require_heads()
@@ -365,7 +361,7 @@ class Creator:
         self._guest = None
         return {}
 
-    def _on_joined(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _on_joined(self, _sender: str, arguments: Json) -> Json:
         """Answer a joiner that lost the answer to its commit. A *no* is final: the note is dropped with it."""
         digest = str(arguments.get("digest"))
         with self._cluster.state_lock:

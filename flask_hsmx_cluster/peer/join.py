@@ -26,6 +26,7 @@ from ..replication.preflight import DatabaseFacts, GatewayData
 from ..settings import revisions, rules
 from ..settings.model import Node, Settings, from_dict, to_dict
 from ..settings.revisions import Heads, Revision, RevisionRefused
+from ..settings.values import Json, read, write
 from . import pairing
 from .http_client import PeerRoute, Post, parse_address
 from .invitation import Ends, with_joiner
@@ -48,7 +49,7 @@ class _Conversation:
         """Exchange keys."""
         self._joiner.on_offer(self._send(self._joiner.hello(), 1))
 
-    def ask(self, verb: str, tries: int = 2, **arguments: Any) -> dict[str, Any]:
+    def ask(self, verb: str, tries: int = 2, **arguments: Any) -> Json:
         """Return the creator's result.
 
         :raises ClusterError: it refused, or cannot be reached.
@@ -83,7 +84,7 @@ class Joining:
         self._exchange = exchange
         self._post = post
 
-    def join(self, address: str, code: str, ends: Ends) -> dict[str, Any]:
+    def join(self, address: str, code: str, ends: Ends) -> Json:
         """Join the cluster of the gateway at an address; refused, nothing is changed on either."""
         cluster = self._cluster
         with cluster.change():
@@ -94,7 +95,7 @@ class Joining:
             self._check_ends(cluster.facts(cluster.hot.ports()), ends)
             talk = self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
             own = cluster.facts(cluster.hot.ports())
-            told = talk.ask("introduce", facts=own.to_dict(), ends=_ends_dict(ends))
+            told = talk.ask("introduce", facts=own.to_dict(), ends=write(ends))
             try:
                 creator = Facts.from_dict(told["facts"])
                 settings = with_joiner(from_dict(told["settings"]), Node(own.node_id, own.name), ends)
@@ -295,14 +296,10 @@ class Joining:
 
 
 def _key(data: Any) -> Key:
-    key = Key(int(data["key_id"]), bytes.fromhex(data["secret"]))
+    key = read(Key, data)
     if not 1 <= key.key_id <= 255 or len(key.secret) != 32:
         raise ValueError("key")
     return key
-
-
-def _ends_dict(ends: Ends) -> dict[str, Any]:
-    return {kind: {"port": end.port, "address": str(end.address)} for kind, end in ends.items()}
 
 
 def _source_for(host: str, ends: Ends) -> str:

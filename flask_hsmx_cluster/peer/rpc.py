@@ -26,6 +26,7 @@ from ..heartbeat.topology import Key
 from ..preflight.checks import routes_between
 from ..settings.model import Settings
 from ..settings.revisions import Heads
+from ..settings.values import Json, read
 from . import http_client
 from .http_client import PeerRoute
 
@@ -42,7 +43,7 @@ _TAG = 16
 _NONCE = bytes(12)
 log = logging.getLogger(__name__)
 #: A handler takes the sender's node id and the arguments, and returns the result.
-Handler = Callable[[str, dict[str, Any]], dict[str, Any]]
+Handler = Callable[[str, Json], Json]
 #: A request is sealed anew at most this often, when the other agent has just started.
 MAX_CHALLENGES = 2
 #: So many answers are kept, for a request that comes again over another link because its answer was lost.
@@ -313,7 +314,7 @@ class PeerRPC:
         repeatable: bool = True,
         target: Recipient | None = None,
         **arguments: Any,
-    ) -> dict[str, Any]:
+    ) -> Json:
         """Ask the other agent and return its result.
 
         :param repeatable: False for what must not be carried out twice.
@@ -386,7 +387,7 @@ class PeerRPC:
             return None
         return next((answer for asked, by, answer in list(self._answered) if asked == data and by != address), None)
 
-    def _carry_out(self, request: Request, address: str) -> dict[str, Any]:
+    def _carry_out(self, request: Request, address: str) -> Json:
         try:
             data = read_json(request.payload)
             verb, arguments = data["verb"], data["arguments"]
@@ -432,10 +433,10 @@ class PeerRPC:
 
     # -- what rides along -------------------------------------------------------------------------------------
 
-    def _envelope(self, content: dict[str, Any]) -> dict[str, Any]:
+    def _envelope(self, content: Json) -> Json:
         return {**content, "facts": self._cluster.peer_facts_of_self().__dict__, "role": self._cluster.role()}
 
-    def _note(self, sender: str, data: dict[str, Any]) -> None:
+    def _note(self, sender: str, data: Json) -> None:
         """Remember what the other gateway tells about itself."""
         facts = peer_facts(data.get("facts"))
         if facts is not None and facts.node_id == sender and self._is_member(sender):
@@ -445,15 +446,10 @@ class PeerRPC:
 def peer_facts(data: Any) -> PeerFacts | None:
     """Return facts from their dict form, None if they are malformed."""
     try:
-        facts = PeerFacts(**data)
-    except TypeError:
+        return read(PeerFacts, data)
+    except ValueError:
         return None
-    texts: Sequence[object] = (facts.node_id, facts.name, facts.firmware, facts.version)
-    numbers: Sequence[object] = (facts.protocol, facts.http_port)
-    fit = all(isinstance(text, str) and len(text) <= 128 for text in texts)
-    fit = fit and all(type(number) is int and 0 <= number <= 65535 for number in numbers)
-    return facts if fit and facts.http_port else None
 
 
-def _refused(error: ClusterError) -> dict[str, Any]:
+def _refused(error: ClusterError) -> Json:
     return {"ok": False, "error": error.as_dict()}

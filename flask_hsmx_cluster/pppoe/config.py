@@ -6,9 +6,13 @@ empty password stands for the one that is stored.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any
+
+from ..errors import ConfigError
+from ..settings.values import Json, printable, read
 
 KEY = "pppoe"
 MAX_CONNECTIONS = 16
@@ -16,6 +20,7 @@ MAX_CONNECTIONS = 16
 MTU = (576, 1492, 1500)
 #: Longest user name, password and other text, bytes: what pppd takes.
 LONGEST = 200
+_Text = Annotated[str, printable(LONGEST)]
 
 
 @dataclass(frozen=True)
@@ -31,41 +36,53 @@ class Connection:
     :param enabled: False: it is not dialled.
     """
 
-    name: str
-    port: str
-    user: str
-    password: str = field(repr=False)
-    service: str = ""
-    concentrator: str = ""
+    refuses_unknown_keys = True
+
+    name: _Text = ""
+    port: _Text = ""
+    user: _Text = ""
+    password: _Text = field(default="", repr=False)
+    service: _Text = ""
+    concentrator: _Text = ""
     mtu: int = MTU[1]
     default_route: bool = True
     enabled: bool = True
 
+    @classmethod
+    def read(cls, row: Mapping[str, Any]) -> Connection:
+        """Return a connection that is safe to write into pppd's options file.
 
-def to_dict(connections: tuple[Connection, ...]) -> dict[str, Any]:
+        :raises ConfigError: it is not. The message names the field, never its value.
+        """
+        try:
+            found = read(cls, row)
+        except ValueError as error:
+            raise ConfigError(f"A PPPoE connection is malformed: {error}.") from None
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", found.name):
+            raise ConfigError("A PPPoE connection has no proper name.")
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", found.port):
+            raise ConfigError(f"{found.name}: the port is malformed.")
+        for key in ("user", "password", "service", "concentrator"):
+            if len(getattr(found, key).encode()) > LONGEST:
+                raise ConfigError(f"{found.name}: the {key} has signs in it that cannot be printed, or is too long.")
+        if not MTU[0] <= found.mtu <= MTU[2]:
+            raise ConfigError(f"{found.name}: the MTU is no number from 576 to 1500.")
+        return found
+
+
+def to_dict(connections: tuple[Connection, ...]) -> Json:
     """Return the dict form with passwords; without connections there is no key, so that older digests stay equal."""
     return {KEY: [dict(vars(one)) for one in connections]} if connections else {}
 
 
-def from_dict(data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the field of the settings.
-
-    :raises ValueError, TypeError, KeyError, AttributeError: something in it is malformed; a password is not repeated.
-    """
-    rows = data.get(KEY, [])
-    if not isinstance(rows, list) or len(rows) > MAX_CONNECTIONS:
-        raise ValueError(f"{KEY}: no list of at most {MAX_CONNECTIONS} entries")
-    return {KEY: tuple(_connection(row) for row in rows)}
-
-
-def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
+def masked(settings: Mapping[str, Any]) -> Json:
     """Return settings in dict form as they may be shown: without passwords."""
     if KEY not in settings:
         return dict(settings)
     return {**settings, KEY: [{**row, "password": ""} for row in settings[KEY]]}
 
 
-def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> dict[str, Any]:
+def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> Json:
     """Return settings in dict form where the passwords that are left empty are the stored ones.
 
     A stored password goes with the connection of its name only. So that nobody sends it elsewhere unawares, it has to
@@ -83,21 +100,3 @@ def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> dict
 
 def _identity(row: Mapping[str, Any]) -> tuple[str, str, str]:
     return str(row.get("name")), str(row.get("port")), str(row.get("user"))
-
-
-def _connection(row: Any) -> Connection:
-    plain = Connection("", "", "", "")
-    name, port, user, password, service, concentrator = (
-        _text(key, row.get(key, "")) for key in ("name", "port", "user", "password", "service", "concentrator"))
-    default_route, enabled, mtu = row.get("default_route", True), row.get("enabled", True), row.get("mtu", plain.mtu)
-    if type(mtu) is not int or type(default_route) is not bool or type(enabled) is not bool:
-        raise ValueError("a PPPoE connection's numbers and ticks")
-    if unknown := set(row) - set(vars(plain)):
-        raise ValueError(f"a PPPoE connection has no {min(map(str, unknown))[:40]}")
-    return Connection(name, port, user, password, service, concentrator, mtu, default_route, enabled)
-
-
-def _text(key: str, value: object) -> str:
-    if not isinstance(value, str) or len(value) > LONGEST or not value.isprintable():
-        raise ValueError(f"a PPPoE connection's {key} is no short printable text")
-    return value

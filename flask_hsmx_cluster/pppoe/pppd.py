@@ -14,12 +14,11 @@ import signal
 import socket
 import struct
 import subprocess
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ..errors import ConfigError
+from .config import Connection as Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
@@ -34,58 +33,10 @@ ASK_AGAIN_S, ASKED = 1, 30
 ROUTE_METRIC = 5
 #: What only root may say: without privilege it has to stand in that file.
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}")
-#: Longest user name, password or other text, bytes: what pppd keeps of one.
-LONGEST = 200
 LONGEST_LOG_LINE = 4096
 #: What is read of its log in one go, bytes; pppd that has said more meanwhile is ended.
 LOG_MOST = 256 * 1024
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
-_PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
 _ETHERTYPE, _PADT = 0x8863, 0xA7
-
-
-@dataclass(frozen=True)
-class Connection:
-    """A PPPoE connection as the settings have it.
-
-    :param concentrator: name of the access concentrator that is wanted; empty: any.
-    :param mtu: bytes.
-    """
-
-    name: str
-    port: str
-    user: str
-    password: str = field(repr=False)
-    service: str = ""
-    concentrator: str = ""
-    mtu: int = 1492
-    default_route: bool = True
-    enabled: bool = True
-
-    @classmethod
-    def read(cls, row: Mapping[str, Any]) -> Connection:
-        """Return the connection of a row of the set-up.
-
-        :raises ConfigError: it would not be safe to give it to pppd. What is wrong is named, its value is not.
-        """
-        try:
-            found = cls(**row)
-        except TypeError:
-            raise ConfigError("A PPPoE connection is malformed.") from None
-        if not (_is_text(found.name) and _NAME.fullmatch(found.name)):
-            raise ConfigError("A PPPoE connection has no proper name.")
-        if not (_is_text(found.port) and _PORT.fullmatch(found.port)):
-            raise ConfigError(f"{found.name}: the port is malformed.")
-        for key in ("user", "password", "service", "concentrator"):
-            if not _is_text(getattr(found, key)):
-                raise ConfigError(f"{found.name}: the {key} has signs in it that cannot be printed, or is too long.")
-        if type(found.mtu) is not int or not 576 <= found.mtu <= 1500:
-            raise ConfigError(f"{found.name}: the MTU is no number from 576 to 1500.")
-        return found
-
-
-def _is_text(value: object) -> bool:
-    return isinstance(value, str) and value.isprintable() and len(value.encode(errors="replace")) <= LONGEST
 
 
 def quoted(text: str) -> str:

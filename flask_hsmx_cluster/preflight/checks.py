@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any
 
 from ..agent.store.store import PeerFacts
 from ..errors import Finding, NetworkError
@@ -23,7 +23,7 @@ from ..peer.http_client import PeerRoute, reachable
 from ..settings import rules
 from ..settings.addressing import Port
 from ..settings.model import Settings
-from ..settings.values import text, whole
+from ..settings.values import Json, PortNumber, Text, between, matches, max_length, read, write
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
 #: Oldest protocol that this version still understands.
@@ -80,7 +80,7 @@ class Report:
         """The findings that forbid going on."""
         return [finding for finding in self.findings if finding.blocking]
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> Json:
         """Return the form of the verb ``preflight``."""
         return {
             "findings": [finding.as_dict() for finding in self.findings],
@@ -98,79 +98,55 @@ class Facts:
     :param host_key: the same of its sshd's host key.
     """
 
-    node_id: str
-    name: str
-    firmware: str
-    version: str
-    protocol: int
-    protocol_least: int
-    http_port: int
-    heartbeat_port: int
+    node_id: Annotated[str, matches("[0-9a-fA-F]{32}")]
+    name: Text
+    firmware: Text
+    version: Text
+    protocol: Annotated[int, between(0, 1000)]
+    protocol_least: Annotated[int, between(0, 1000)]
+    http_port: PortNumber
+    heartbeat_port: PortNumber
     wall_s: float
     in_cluster: bool
-    ports: tuple[Port, ...]
-    machine: str = ""
-    host_key: str = ""
+    ports: Annotated[tuple[Port, ...], ports_from]
+    machine: Text = ""
+    host_key: Text = ""
 
-    def to_dict(self) -> dict[str, Any]:
-        return {**self.__dict__, "ports": [dict(port) for port in self.ports]}
+    def to_dict(self) -> Json:
+        return dict(write(self))
 
     @classmethod
     def from_dict(cls, data: Any) -> Facts:
-        """Return facts from their dict form.
+        return read(cls, data)
 
-        :raises ValueError: they are malformed.
-        """
-        try:
-            facts = cls(
-                node_id=text(data["node_id"]),
-                name=text(data["name"]),
-                firmware=text(data["firmware"]),
-                version=text(data["version"]),
-                protocol=whole(data["protocol"], 0, 1000),
-                protocol_least=whole(data["protocol_least"], 0, 1000),
-                http_port=whole(data["http_port"], 1, 65535),
-                heartbeat_port=whole(data["heartbeat_port"], 1, 65535),
-                wall_s=float(data["wall_s"]),
-                in_cluster=data["in_cluster"] is True,
-                ports=ports_from(data["ports"]),
-                machine=text(data.get("machine", "")),
-                host_key=text(data.get("host_key", "")),
-            )
-        except (KeyError, TypeError, AttributeError, OverflowError) as error:
-            raise ValueError(f"facts are malformed: {error!r:.80}") from None
-        if len(bytes.fromhex(facts.node_id)) != 16:
-            raise ValueError("facts are malformed: node id")
-        return facts
+
+@dataclass(frozen=True)
+class _PeerPort:
+    name: Text
+    mac: Text
+    carrier: Any = False
+    addresses: tuple[Text, ...] = ()
+    leased: tuple[Text, ...] = ()
+    kind: Text = ""
+    mtu: Annotated[int, between(0, 1 << 20)] = 0
+
+
+_PeerPorts = Annotated[list[_PeerPort], max_length(MOST_PORTS)]
 
 
 def ports_from(data: Any) -> tuple[Port, ...]:
-    """Return network ports that the other gateway told, reduced to what is expected.
+    """Return the network ports that the peer reported, with known keys only.
 
     :raises ValueError: they are malformed.
     """
-    if not isinstance(data, list) or len(data) > MOST_PORTS:
-        raise ValueError("ports are malformed")
-    found: list[Port] = []
-    for port in data:
-        lists = [port.get(key, []) for key in ("addresses", "leased")] if isinstance(port, dict) else []
-        if len(lists) != 2 or not all(isinstance(one, list) for one in lists):
-            raise ValueError("a port is malformed")
-        addresses, leased = ([text(one) for one in each[:256]] for each in lists)
-        found.append(
-            {
-                "name": text(port.get("name")),
-                "mac": text(port.get("mac")).lower(),
-                "carrier": port.get("carrier") is True,
-                "addresses": addresses,
-                "leased": leased,
-                "kind": text(port.get("kind", "")),
-                "mtu": whole(port.get("mtu", 0), 0, 1 << 20),
-            }
-        )
-    if sum(len(port["addresses"]) for port in found) > MOST_ADDRESSES:
+    ports = tuple(
+        {**vars(port), "mac": port.mac.lower(), "carrier": port.carrier is True,
+         "addresses": list(port.addresses[:256]), "leased": list(port.leased[:256])}
+        for port in read(_PeerPorts, data)
+    )  # fmt: skip
+    if sum(len(port["addresses"]) for port in ports) > MOST_ADDRESSES:
         raise ValueError("too many addresses")
-    return tuple(found)
+    return ports
 
 
 # -- one gateway ----------------------------------------------------------------------------------------------

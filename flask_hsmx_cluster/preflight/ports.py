@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import Annotated, Any
 
 from ..agent.config import AgentConfig
 from ..errors import Finding
 from ..firewall.check import USES
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import PeerRoute, reachable
-from ..settings.values import text, whole
+from ..settings.values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
 
 #: Most ports of one gateway that are tried.
@@ -29,10 +29,10 @@ class Trial:
     :param why: empty: it is open; else why not.
     """
 
-    kind: str
-    use: str
-    port: int
-    why: str
+    kind: Text
+    use: Annotated[str, one_of(*Use)]
+    port: PortNumber
+    why: Text
 
 
 def try_ports(routes: Mapping[str, PeerRoute], some: Iterable[Service]) -> list[Trial]:
@@ -111,32 +111,15 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
             )
 
 
-# -- what the gateways tell each other ------------------------------------------------------------------------
+_Services = Annotated[list[Service], max_length(MOST_SERVICES)]
+_Trials = Annotated[list[Trial], max_length(3 * MOST_SERVICES)]
 
 
 def services_from(data: Any) -> list[Service]:
-    """Return ports that the other gateway told.
-
-    :raises ValueError: they are malformed.
-    """
-    if not isinstance(data, list) or len(data) > MOST_SERVICES:
-        raise ValueError("ports are malformed")
-    try:
-        return [Service(Use(one["use"]), "udp" if one["protocol"] == "udp" else "tcp", whole(one["port"], 1, 65535))
-                for one in data]
-    except (KeyError, TypeError) as error:
-        raise ValueError("ports are malformed") from error
+    """Return the ports that the peer reported, or raise ValueError."""
+    return [replace(service, port=read(PortNumber, service.port)) for service in read(_Services, data)]
 
 
 def trials_from(data: Any) -> list[Trial]:
-    """Return what came of the other gateway's trials.
-
-    :raises ValueError: it is malformed.
-    """
-    if not isinstance(data, list) or len(data) > 3 * MOST_SERVICES:
-        raise ValueError("trials are malformed")
-    try:
-        return [Trial(text(one["kind"]), str(Use(one["use"])), whole(one["port"], 1, 65535), text(one["why"]))
-                for one in data]
-    except (KeyError, TypeError) as error:
-        raise ValueError("trials are malformed") from error
+    """Return the results of the peer's connection attempts, or raise ValueError."""
+    return list(read(_Trials, data))

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from typing import Any, Literal
+from dataclasses import dataclass
+from typing import Annotated, Any, Literal
+
+from ..settings.values import Json, between, matches, max_length, printable, read, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
@@ -15,6 +16,8 @@ DAY_S = 86400
 WARNING_DAYS, CRITICAL_DAYS = 30, 7
 #: Names of a certificate that are kept, and characters of each.
 MOST_NAMES, MOST_CHARACTERS = 20, 253
+Names = Annotated[tuple[Annotated[str, printable(MOST_CHARACTERS)], ...], max_length(MOST_NAMES)]
+Timestamp = Annotated[int, between(1 - 2**40, 2**40 - 1)]
 
 
 @dataclass(frozen=True)
@@ -27,11 +30,11 @@ class Certificate:
     :param not_after: until when.
     """
 
-    fingerprint: str
-    names: tuple[str, ...]
-    issuer: str
-    not_before: int
-    not_after: int
+    fingerprint: Annotated[str, matches("[0-9a-f]{64}")]
+    names: Names
+    issuer: Annotated[str, printable(MOST_CHARACTERS)]
+    not_before: Timestamp
+    not_after: Timestamp
 
     def validity(self, now: float) -> Validity:
         """Return whether it is good.
@@ -52,27 +55,9 @@ class Certificate:
             return "critical"
         return "warning" if self.not_after - now < WARNING_DAYS * DAY_S else None
 
-    def as_dict(self) -> dict[str, Any]:
-        return {**asdict(self), "names": list(self.names)}
+    def as_dict(self) -> Json:
+        return dict(write(self))
 
     @classmethod
     def from_dict(cls, data: Mapping[str, Any]) -> Certificate:
-        """Return it from its dict form.
-
-        :raises ValueError: it is malformed.
-        """
-        try:
-            names = tuple(data["names"])
-            found = cls(data["fingerprint"], names, data["issuer"], data["not_before"], data["not_after"])
-            texts, times = (*found.names, found.issuer), (found.not_before, found.not_after)
-            fits = (
-                re.fullmatch("[0-9a-f]{64}", found.fingerprint, re.ASCII)
-                and len(found.names) <= MOST_NAMES
-                and all(isinstance(one, str) and len(one) <= MOST_CHARACTERS and one.isprintable() for one in texts)
-                and all(type(one) is int and abs(one) < 2**40 for one in times)
-            )
-        except (KeyError, TypeError):
-            fits = None
-        if not fits:
-            raise ValueError("no certificate")
-        return found
+        return read(cls, data)

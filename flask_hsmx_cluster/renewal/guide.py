@@ -7,11 +7,12 @@ fail-overs may lie between two steps, and nobody ticks anything off.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Any, Literal, get_args
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, Literal, get_args
 
 from ..errors import Finding
-from .certificate import Certificate
+from ..settings.values import REQUIRED, Json, Text, between, matches, printable, read, write
+from .certificate import Certificate, Names, Timestamp
 
 Kind = Literal["certificate", "firmware", "extension"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -34,40 +35,23 @@ class GatewayFacts:
     :param protocol_least: the oldest protocol that it still understands.
     """
 
-    node_id: str
-    name: str
-    boot: str
+    node_id: Text
+    name: Text
+    boot: Text
     https: bool
     certificate: Certificate | None
-    problem: str
-    firmware: str
-    version: str
-    protocol: int
-    protocol_least: int
+    problem: Annotated[str, printable(MOST_TEXT)]
+    firmware: Text
+    version: Text
+    protocol: Annotated[int, between(0, 65535)]
+    protocol_least: Annotated[int, between(0, 65535)]
 
-    def as_dict(self) -> dict[str, Any]:
-        return {**vars(self), "certificate": self.certificate and self.certificate.as_dict()}
+    def as_dict(self) -> Json:
+        return dict(write(self))
 
     @classmethod
     def from_dict(cls, data: Any) -> GatewayFacts:
-        """Return them from their dict form; what a later version adds is left out.
-
-        :raises ValueError: they are malformed.
-        """
-        try:
-            seen = data["certificate"]
-            found = cls(
-                data["node_id"], data["name"], data["boot"], data["https"] is True,
-                None if seen is None else Certificate.from_dict(seen), data["problem"], data["firmware"],
-                data["version"], data["protocol"], data["protocol_least"],
-            )  # fmt: skip
-        except (KeyError, TypeError):
-            raise ValueError("no facts") from None
-        texts = (found.node_id, found.name, found.boot, found.problem, found.firmware, found.version)
-        numbers = (found.protocol, found.protocol_least)
-        _demand(all(isinstance(one, str) and len(one) <= MOST_TEXT and one.isprintable() for one in texts))
-        _demand(all(type(one) is int and 0 <= one <= 65535 for one in numbers))
-        return found
+        return read(cls, data)
 
 
 @dataclass(frozen=True)
@@ -78,14 +62,14 @@ class Before:
     :param not_after: s since 1970; 0 without a certificate.
     """
 
-    node_id: str
-    name: str
-    boot: str
-    fingerprint: str
-    names: tuple[str, ...]
-    not_after: int
-    firmware: str
-    version: str
+    node_id: Text
+    name: Text
+    boot: Text
+    fingerprint: Annotated[str, matches("([0-9a-f]{64})?")]
+    names: Names
+    not_after: Timestamp
+    firmware: Text
+    version: Text
 
     @classmethod
     def of(cls, facts: GatewayFacts) -> Before:
@@ -107,12 +91,12 @@ class Guide:
     :param ended_at: wall time, ISO; empty: it is under way.
     """
 
-    number: int
+    number: Annotated[int, between(1, 2**31 - 1)]
     kind: Kind
-    began_at: str
-    by: str
+    began_at: Text
+    by: Text
     before: tuple[Before, Before]
-    ended_at: str = ""
+    ended_at: Annotated[Text, REQUIRED] = ""
 
     def is_newer_than(self, other: Guide | None) -> bool:
         """Return whether it is to replace another one that a gateway has; of two alike neither does."""
@@ -126,8 +110,8 @@ class Guide:
     def ended(self, at: str) -> Guide:
         return replace(self, ended_at=at)
 
-    def as_dict(self) -> dict[str, Any]:
-        return {**asdict(self), "before": [{**asdict(one), "names": list(one.names)} for one in self.before]}
+    def as_dict(self) -> Json:
+        return dict(write(self))
 
     @classmethod
     def from_dict(cls, data: Any) -> Guide:
@@ -135,35 +119,12 @@ class Guide:
 
         :raises ValueError: it is malformed.
         """
-        try:
-            first, second = (_before(one) for one in data["before"])
-            found = cls(data["number"], data["kind"], data["began_at"], data["by"], (first, second), data["ended_at"])
-        except (KeyError, TypeError):
-            raise ValueError("no guide") from None
-        texts = (found.began_at, found.by, found.ended_at)
-        _demand(all(isinstance(one, str) and len(one) <= MOST_TEXT and one.isprintable() for one in texts))
-        _demand(found.kind in KINDS and type(found.number) is int and 0 < found.number < 2**31)
-        _demand(first.node_id != second.node_id)
-        return found
-
-
-def _before(data: Any) -> Before:
-    found = Before(
-        data["node_id"], data["name"], data["boot"], data["fingerprint"], tuple(data["names"]), data["not_after"],
-        data["firmware"], data["version"],
-    )  # fmt: skip
-    texts = (found.node_id, found.name, found.boot, found.firmware, found.version)
-    _demand(all(isinstance(one, str) and len(one) <= MOST_TEXT and one.isprintable() for one in texts))
-    if found.fingerprint:
-        Certificate.from_dict({**vars(found), "issuer": "", "not_before": 0})
-    else:
-        _demand(found.fingerprint == "" and found.names == () and found.not_after == 0)
-    return found
-
-
-def _demand(fits: bool) -> None:
-    if not fits:
-        raise ValueError("malformed")
+        guide = read(cls, data)
+        if guide.before[0].node_id == guide.before[1].node_id:
+            raise ValueError("one gateway twice")
+        if any(not gateway.fingerprint and (gateway.names or gateway.not_after) for gateway in guide.before):
+            raise ValueError("a certificate without a fingerprint")
+        return guide
 
 
 @dataclass(frozen=True)

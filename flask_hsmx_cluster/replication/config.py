@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from ..errors import ConfigError
 from ..linux import file_io
+from ..settings.values import Json, read, write
 from .scope import Scope
 
 #: Largest file of credentials, bytes.
@@ -63,18 +63,13 @@ class ReplicatorConfig:
         return self.peer.node_id if self.peer else ""
 
 
-def _peer_from(told: dict[str, Any]) -> PeerDatabase:
-    return PeerDatabase(**{**told, "addresses": tuple(told["addresses"]), "former": tuple(told.get("former", ()))})
-
-
-def setup_from(arguments: dict[str, Any]) -> ReplicatorConfig:
+def setup_from(arguments: Json) -> ReplicatorConfig:
     """Return a set-up from what the agent sends."""
-    peer = arguments["peer"]
     return ReplicatorConfig(
         dsn=arguments["dsn"],
         node_id=arguments["node_id"],
-        peer=None if peer is None else _peer_from(peer),
-        scope=Scope.from_json(arguments.get("declared", arguments["scope"])),
+        peer=read(PeerDatabase | None, arguments["peer"]),
+        scope=Scope.from_json(arguments.get("declared") or arguments["scope"]),
         name=arguments["name"],
         synchronous=arguments["synchronous"],
         listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not tell it
@@ -92,6 +87,8 @@ class Credentials:
     :param certificate: the server's certificate, PEM, for the other gateway to pin.
     """
 
+    refuses_unknown_keys = True
+
     dsn: str = field(repr=False)
     certificate: str
 
@@ -103,11 +100,7 @@ class Credentials:
         """
         try:
             with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb") as file:
-                data = json.loads(file.read(MAX_CREDENTIALS))
-            if not (isinstance(data, dict) and data.keys() == {"dsn", "certificate"}
-                    and all(isinstance(value, str) for value in data.values())):
-                raise ValueError("it has other content")
-            return cls(**data)
+                return read(cls, json.loads(file.read(MAX_CREDENTIALS)))
         except FileNotFoundError:
             return None
         except (OSError, ValueError, RecursionError) as error:
@@ -121,7 +114,7 @@ class Credentials:
         try:
             directory = path.parent.stat()
             owner, group = (directory.st_uid, directory.st_gid) if os.geteuid() == 0 else (-1, -1)
-            file_io.write(path, json.dumps(asdict(self)), owner=owner, group=group)
+            file_io.write(path, json.dumps(write(self)), owner=owner, group=group)
         except OSError as error:
             raise ConfigError(f"{path} cannot be written: {error.strerror}",
                               "Prepare the database as root, or name another file.") from None

@@ -25,10 +25,11 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, replace
-from typing import Any, Literal, get_args
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, Literal, get_args
 
 from ..errors import ConfigError, Finding
+from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, read, write
 
 Kind = Literal["shared", "bulk", "local"]
 
@@ -76,6 +77,8 @@ class TableScope:
     :raises ConfigError: a value is malformed, or they contradict each other; names table and field.
     """
 
+    refuses_unknown_keys = True
+
     schema: str
     table: str
     kind: Kind
@@ -85,7 +88,7 @@ class TableScope:
     key: tuple[str, ...] = ()
     sequences: tuple[str, ...] = ()
     why: str = ""
-    local: tuple[str, ...] = ()
+    local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()  # version 0.1 lacks it, and digests must agree
 
     def __post_init__(self) -> None:
         self._check_names()
@@ -119,7 +122,7 @@ class TableScope:
                 return other if column == one else one
         return column
 
-    def as_peer_sees(self, row: Mapping[str, Any]) -> dict[str, Any]:
+    def as_peer_sees(self, row: Mapping[str, Any]) -> Json:
         """Return a row of one gateway, by column, as the other gateway stores it."""
         return {self.swapped(column): value for column, value in row.items()}
 
@@ -182,8 +185,10 @@ class Scope:
     :param findings: what the host's models ask for and no scope can give, for the checks before forming.
     """
 
-    tables: tuple[TableScope, ...] = ()
-    findings: tuple[Finding, ...] = ()
+    refuses_unknown_keys = True
+
+    tables: Annotated[tuple[TableScope, ...], max_length(MAX_TABLES), REQUIRED] = ()
+    findings: Annotated[tuple[Finding, ...], OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
         if len(self.tables) > MAX_TABLES:
@@ -207,7 +212,7 @@ class Scope:
 
     def digests(self) -> dict[str, str]:
         """Return what stands for the declaration of each shared table, by its name. Reasons count for nothing."""
-        return {table.name: digest(_plain(replace(table, why=""))) for table in self.basic().shared()}
+        return {table.name: digest(write(replace(table, why=""))) for table in self.basic().shared()}
 
     def basic(self) -> Scope:
         """Return what version 0.1 can read of it."""
@@ -215,8 +220,7 @@ class Scope:
 
     def to_json(self) -> str:
         """Return the form in which the scope travels to the agent and the replicator."""
-        findings = {"findings": [each.as_dict() for each in self.findings]} if self.findings else {}
-        return json.dumps({"tables": [_plain(table) for table in self.tables], **findings}, separators=(",", ":"))
+        return json.dumps(write(self), separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Scope:
@@ -224,12 +228,7 @@ class Scope:
         try:
             if len(text) > MAX_JSON:
                 raise ValueError(f"longer than {MAX_JSON} characters")
-            data = json.loads(text)
-            if not isinstance(data, dict) or set(data) - {"findings"} != {"tables"} or type(data["tables"]) is not list:
-                raise ValueError("not a list of tables")
-            if len(data["tables"]) > MAX_TABLES:
-                raise ValueError(f"more than {MAX_TABLES} tables")
-            return cls(tuple(map(_table, data["tables"])), tuple(Finding(**each) for each in data.get("findings", ())))
+            return read(cls, json.loads(text))
         except (TypeError, ValueError, RecursionError) as error:
             raise ConfigError(
                 f"The scope cannot be read: {error!s:.200}", "Restart the agent with `flask cluster agent`."
@@ -239,21 +238,6 @@ class Scope:
 def digest(data: Any) -> str:
     """Return 12 hex digits that stand for data of JSON's kinds."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()[:12]
-
-
-def _plain(table: TableScope) -> dict[str, Any]:
-    """Return the form for JSON. Without local columns it is that of version 0.1, on whose digests gateways agree."""
-    return {name: value for name, value in asdict(table).items() if name != "local" or value}
-
-
-def _table(item: Any) -> TableScope:
-    if not isinstance(item, dict):
-        raise ValueError("a table is not an object")
-    return TableScope(**{name: _tuples(value) for name, value in item.items()})
-
-
-def _tuples(value: Any) -> Any:
-    return tuple(_tuples(item) for item in value) if isinstance(value, list) else value
 
 
 def check_name(name: object, what: str) -> None:

@@ -7,16 +7,18 @@ passive gateway may have more than the active one, never less: it is migrated fi
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, replace
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import Annotated, Any
 
 from ..errors import Finding
+from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
 #: Types whose values all fit into those after them.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
 #: Longest text in a layout that another gateway tells, and most constraints and values of enums of a table.
 _MAX_TEXT, _MAX_CONSTRAINTS, _MAX_LABELS = 2000, 200, 2000
+_Text = Annotated[str, printable(_MAX_TEXT)]
 
 
 @dataclass(frozen=True)
@@ -30,8 +32,10 @@ class ColumnLayout:
     :param generated: it is computed.
     """
 
-    name: str
-    type: str
+    refuses_unknown_keys = True
+
+    name: _Text
+    type: _Text
     travels: bool = True
     required: bool = False
     filled: bool = False
@@ -48,47 +52,25 @@ class Layout:
     :param labels: the values of its enums, each after its column's name.
     """
 
-    name: str
-    columns: tuple[ColumnLayout, ...]
-    key: tuple[str, ...] = ()
-    constraints: tuple[str, ...] = ()
-    labels: tuple[tuple[str, str], ...] = ()
+    name: _Text
+    columns: Annotated[tuple[ColumnLayout, ...], max_length(MAX_COLUMNS)]
+    key: Annotated[tuple[_Text, ...], REQUIRED] = ()
+    constraints: Annotated[tuple[_Text, ...], max_length(_MAX_CONSTRAINTS), REQUIRED] = ()
+    labels: Annotated[tuple[tuple[_Text, _Text], ...], max_length(_MAX_LABELS), OMIT_DEFAULT] = ()
 
     def digest(self) -> str:
         """Return what stands for all that must agree: columns that each gateway keeps for itself do not count."""
         told = self.to_dict()
         return digest({**told, "columns": sorted((one for one in told["columns"] if one["travels"]), key=_name)})
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """Return the form that is told to the other gateway, within the limits of :meth:`from_dict`."""
-        told = asdict(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS]))
-        if not 0 < len(self.labels) <= _MAX_LABELS:
-            del told["labels"]
-        return told
+        labels = self.labels if len(self.labels) <= _MAX_LABELS else ()
+        return dict(write(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS], labels=labels)))
 
     @classmethod
     def from_dict(cls, data: Any) -> Layout:
-        """Return a layout from its dict form.
-
-        :raises ValueError: it is malformed.
-        """
-        try:
-            columns = tuple(ColumnLayout(**one) for one in data["columns"][: MAX_COLUMNS + 1])
-            labels = tuple((column, label) for column, label in data.get("labels", ())[:_MAX_LABELS])
-            constraints = tuple(data["constraints"][: _MAX_CONSTRAINTS + 1])
-            found = cls(data["name"], columns, tuple(data["key"]), constraints, labels)
-            texts = [found.name, *found.key, *found.constraints, *(text for pair in labels for text in pair)]
-            texts += [text for one in columns for text in (one.name, one.type)]
-            flags = [flag for one in columns for flag in (one.travels, one.required, one.filled, one.generated)]
-        except (KeyError, TypeError, AttributeError) as error:
-            raise ValueError(f"a layout is malformed: {error!r:.80}") from None
-        if len(columns) > MAX_COLUMNS or len(found.constraints) > _MAX_CONSTRAINTS:
-            raise ValueError("a layout is malformed: too long")
-        if not all(isinstance(text, str) and len(text) <= _MAX_TEXT and text.isprintable() for text in texts):
-            raise ValueError("a layout is malformed: text")
-        if not all(type(flag) is bool for flag in flags):
-            raise ValueError("a layout is malformed: flag")
-        return found
+        return read(cls, data)
 
 
 def one_line(text: str) -> str:

@@ -9,11 +9,12 @@ import json
 import os
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import MISSING, asdict, dataclass, fields
+from dataclasses import MISSING, dataclass, fields
 from ipaddress import ip_address
-from typing import Any, Self, TypeVar
+from typing import Annotated, Any, Self, TypeVar
 
 from ..errors import ConfigError
+from ..settings.values import REQUIRED, Json, read, write
 
 #: When a hook is called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
@@ -52,6 +53,8 @@ class Service:
     :param start: starts it and ends; ``stop`` ends it; ``status`` ends with 0 if it runs, with another code if not.
     :param refresh: of one that runs on both: brings what it keeps in the kernel up to date before the addresses come.
     """
+
+    refuses_unknown_keys = True
 
     name: str
     runs_on: str = "active"
@@ -95,6 +98,8 @@ class Hook:
     :param number: which callable of the app's it is.
     """
 
+    refuses_unknown_keys = True
+
     name: str
     step: str
     order: int = 0
@@ -125,6 +130,8 @@ class Check:
     :param number: which callable of the app's it is.
     """
 
+    refuses_unknown_keys = True
+
     name: str
     every_s: float = 5.0
     limit_s: float = 2.0
@@ -152,6 +159,8 @@ class GuestCheck:
     :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
     :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
     """
+
+    refuses_unknown_keys = True
 
     kind: str
     port: str
@@ -205,10 +214,10 @@ class ServicesConfig:
     :param runner: the command that loads the app and calls its callables; empty if there are none.
     """
 
-    services: tuple[Service, ...] = ()
-    hooks: tuple[Hook, ...] = ()
-    checks: tuple[Check, ...] = ()
-    runner: Argv = ()
+    services: Annotated[tuple[Service, ...], REQUIRED] = ()
+    hooks: Annotated[tuple[Hook, ...], REQUIRED] = ()
+    checks: Annotated[tuple[Check, ...], REQUIRED] = ()
+    runner: Annotated[Argv, REQUIRED] = ()
     guest_checks: tuple[GuestCheck, ...] = ()
 
     def __post_init__(self) -> None:
@@ -226,7 +235,7 @@ class ServicesConfig:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
 
     def to_json(self) -> str:
-        return json.dumps(asdict(self))
+        return json.dumps(write(self))
 
     @classmethod
     def from_json(cls, text: str) -> Self:
@@ -235,15 +244,8 @@ class ServicesConfig:
         :raises ConfigError: it is malformed.
         """
         try:
-            told = json.loads(text)
-            return cls(
-                tuple(service_from(one) for one in told["services"]),
-                tuple(_made(Hook, one) for one in told["hooks"]),
-                tuple(_made(Check, one) for one in told["checks"]),
-                tuple(str(part) for part in told["runner"]),
-                tuple(guest_check_from(one) for one in told.get("guest_checks", ())),
-            )
-        except (ValueError, KeyError, TypeError) as error:
+            return read(cls, json.loads(text))
+        except (ValueError, TypeError) as error:
             raise ConfigError(f"What follows the role cannot be read: {error!r:.100}") from None
 
 
@@ -297,7 +299,7 @@ def _made(kind: type[T], told: object) -> T:
     for name in told:
         if name not in known:
             raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
-    argvs: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
+    argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
     if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in told]:
         raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
     try:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface, IPv6Address, IPv6Interface, ip_interface
 from typing import Any
 
-from .model import Interface
+from .values import Interface
 
 #: A network port as the verb ``ports`` describes it.
 Port = Mapping[str, Any]

@@ -8,21 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 from ..decision.model import NEVER, Timing
 from ..errors import ChecksFailed, Finding
-from ..interfaces import config as interfaces_config
-from ..interfaces.config import NetworkInterface
-from ..networks import config as networks_config
-from ..networks.config import Alias, Network, Route
-from ..notify import config as notify_config
-from ..pppoe import config as pppoe_config
-from .values import few, flag, text, whole
+from ..interfaces.config import MAX_INTERFACES, NetworkInterface, read_interfaces
+from ..networks.config import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
+from ..notify.config import MAX_TARGETS, Target
+from ..pppoe.config import MAX_CONNECTIONS, Connection
+from .values import OMIT_DEFAULT, Integer, Json, Text, max_length, read, write
+from .values import Address as Address
+from .values import Interface as Interface
 
-Interface = IPv4Interface | IPv6Interface
-Address = IPv4Address | IPv6Address
 LinkKind = Literal["sync", "backup", "service"]
 #: Bounds of the advanced settings: (lowest, default, highest).
 HEARTBEAT_MS = (50, 100, 5000)
@@ -50,7 +47,7 @@ class VirtualIP:
     """
 
     address: Interface
-    port: str
+    port: Text
     off_subnet: bool = False
     virtual_mac: bool = False
 
@@ -59,7 +56,7 @@ class VirtualIP:
 class LinkEnd:
     """Where a link ends on one gateway: its port and its own address there (with prefix length)."""
 
-    port: str
+    port: Text
     address: Interface
 
 
@@ -72,15 +69,15 @@ class Link:
     """
 
     kind: LinkKind
-    ends: Mapping[str, LinkEnd]
+    ends: Annotated[Mapping[Text, LinkEnd], max_length(2)]
 
 
 @dataclass(frozen=True)
 class Node:
     """One gateway. ``node_id`` is 32 hex digits; ``name`` is what people call it."""
 
-    node_id: str
-    name: str
+    node_id: Text
+    name: Text
 
 
 @dataclass(frozen=True)
@@ -99,32 +96,44 @@ class Advanced:
     :param preferred_delay_min: how long it must be well before, minutes.
     """
 
-    heartbeat_ms: int = HEARTBEAT_MS[1]
-    ping_pongs: int = PING_PONGS[1]
-    lease_s: int = LEASE_S[1]
-    boot_hold_s: int = BOOT_HOLD_S[1]
-    announce_refresh_s: int = ANNOUNCE_REFRESH_S[1]
-    stale_wait_s: int | None = STALE_WAIT_S[1]
-    references: tuple[Address, ...] = ()
-    preferred: str = ""
-    preferred_delay_min: int = PREFERRED_DELAY_MIN[1]
+    heartbeat_ms: Integer = HEARTBEAT_MS[1]
+    ping_pongs: Integer = PING_PONGS[1]
+    lease_s: Integer = LEASE_S[1]
+    boot_hold_s: Integer = BOOT_HOLD_S[1]
+    announce_refresh_s: Integer = ANNOUNCE_REFRESH_S[1]
+    stale_wait_s: Annotated[Integer | None, OMIT_DEFAULT] = STALE_WAIT_S[1]
+    references: Annotated[tuple[Address, ...], max_length(MAX_REFERENCES)] = ()
+    preferred: Text = ""
+    preferred_delay_min: Integer = PREFERRED_DELAY_MIN[1]
+
+
+def _read_advanced(data: object) -> Advanced:
+    """Ignore the delay without a preferred gateway, so that the digest does not depend on it."""
+    given = read(Json, data)
+    if not given.get("preferred"):
+        given |= {"preferred": "", "preferred_delay_min": PREFERRED_DELAY_MIN[1]}
+    return read(Advanced, given)
 
 
 @dataclass(frozen=True)
 class Settings:
-    """Everything that an operator enters on *Network / Cluster settings*."""
+    """Everything that an operator enters on *Network / Cluster settings*.
 
-    cluster_id: str
-    nodes: tuple[Node, ...]
-    virtual_ips: tuple[VirtualIP, ...]
-    links: tuple[Link, ...]
-    advanced: Advanced = field(default_factory=Advanced)
-    networks: tuple[Network, ...] = ()
-    aliases: tuple[Alias, ...] = ()
-    routes: tuple[Route, ...] = ()
-    pppoe: tuple[pppoe_config.Connection, ...] = ()
-    interfaces: tuple[NetworkInterface, ...] = ()
-    notify: tuple[notify_config.Target, ...] = ()
+    Fields added after protocol 1 are omitted while unused, so older digests stay valid. An older version drops them,
+    finds that the signature does not match, and refuses the settings.
+    """
+
+    cluster_id: Text
+    nodes: Annotated[tuple[Node, ...], max_length(2)]
+    virtual_ips: Annotated[tuple[VirtualIP, ...], max_length(MAX_VIRTUAL_IPS)]
+    links: Annotated[tuple[Link, ...], max_length(3)]
+    advanced: Annotated[Advanced, _read_advanced] = field(default_factory=Advanced)
+    networks: Annotated[tuple[Network, ...], max_length(MAX_NETWORKS), OMIT_DEFAULT] = ()
+    aliases: Annotated[tuple[Alias, ...], max_length(MAX_ALIASES), OMIT_DEFAULT] = ()
+    routes: Annotated[tuple[Route, ...], max_length(MAX_ROUTES), OMIT_DEFAULT] = ()
+    pppoe: Annotated[tuple[Connection, ...], max_length(MAX_CONNECTIONS), OMIT_DEFAULT] = ()
+    interfaces: Annotated[tuple[NetworkInterface, ...], max_length(MAX_INTERFACES), read_interfaces, OMIT_DEFAULT] = ()
+    notify: Annotated[tuple[Target, ...], max_length(MAX_TARGETS), OMIT_DEFAULT] = ()
 
     @property
     def protocol(self) -> int:
@@ -147,39 +156,12 @@ class Settings:
         return next((node for node in self.nodes if node.node_id != node_id), None)
 
 
-def to_dict(settings: Settings) -> dict[str, Any]:
+def to_dict(settings: Settings) -> Json:
     """Return settings in the form used on the control socket, in peer messages, and by the CLI's ``--json``."""
-    return {
-        "cluster_id": settings.cluster_id,
-        "nodes": [{"node_id": node.node_id, "name": node.name} for node in settings.nodes],
-        "virtual_ips": [
-            {"address": str(vip.address), "port": vip.port, "off_subnet": vip.off_subnet,
-             "virtual_mac": vip.virtual_mac}
-            for vip in settings.virtual_ips
-        ],
-        "links": [
-            {"kind": link.kind,
-             "ends": {node: {"port": end.port, "address": str(end.address)} for node, end in link.ends.items()}}
-            for link in settings.links
-        ],
-        "advanced": {
-            "heartbeat_ms": settings.advanced.heartbeat_ms,
-            "ping_pongs": settings.advanced.ping_pongs,
-            "lease_s": settings.advanced.lease_s,
-            "boot_hold_s": settings.advanced.boot_hold_s,
-            "announce_refresh_s": settings.advanced.announce_refresh_s,
-            "references": [str(address) for address in settings.advanced.references],
-            # Left out where protocol 1, which does not know it, needs nothing of it: digests stay what they were.
-            **({} if settings.advanced.stale_wait_s == STALE_WAIT_S[1]
-               else {"stale_wait_s": settings.advanced.stale_wait_s}),
-            **({"preferred": settings.advanced.preferred,
-                "preferred_delay_min": settings.advanced.preferred_delay_min} if settings.advanced.preferred else {}),
-        },
-        **networks_config.to_dict(settings.networks, settings.aliases, settings.routes),
-        **pppoe_config.to_dict(settings.pppoe),
-        **interfaces_config.to_dict(settings.interfaces),
-        **notify_config.to_dict(settings.notify),
-    }
+    data: Json = write(settings)
+    if not settings.advanced.preferred:
+        del data["advanced"]["preferred"], data["advanced"]["preferred_delay_min"]
+    return data
 
 
 def from_dict(data: Mapping[str, Any]) -> Settings:
@@ -188,59 +170,12 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
     This checks form only. Whether the settings make sense is :func:`.rules.check`'s business.
     """
     try:
-        return Settings(
-            cluster_id=text(data["cluster_id"]),
-            nodes=tuple(Node(text(node["node_id"]), text(node["name"])) for node in few(data["nodes"], 2)),
-            virtual_ips=tuple(
-                VirtualIP(ip_interface(text(vip["address"])), text(vip["port"]),
-                          flag(vip.get("off_subnet", False)), flag(vip.get("virtual_mac", False)))
-                for vip in few(data["virtual_ips"], MAX_VIRTUAL_IPS)
-            ),
-            links=tuple(
-                Link(_kind(link["kind"]),
-                     {text(node): LinkEnd(text(end["port"]), ip_interface(text(end["address"])))
-                      for node, end in few(link["ends"].items(), 2)})
-                for link in few(data["links"], 3)
-            ),
-            advanced=_advanced(data.get("advanced", {})),
-            **networks_config.from_dict(data),
-            **pppoe_config.from_dict(data),
-            interfaces=interfaces_config.from_dict(data),
-            notify=notify_config.from_dict(data),
-        )
-    except ChecksFailed:
-        raise
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
+        return read(Settings, data)
+    except ValueError as error:
         raise ChecksFailed([Finding(
             "malformed", f"The settings cannot be read: {error!r:.200}",
             "Send them in the form in which they are shown.",
         )]) from None  # fmt: skip
-
-
-def _advanced(data: Mapping[str, Any]) -> Advanced:
-    plain = Advanced()
-    wait, delay = data.get("stale_wait_s", plain.stale_wait_s), plain.preferred_delay_min
-    return Advanced(
-        **{name: whole(data.get(name, getattr(plain, name)))
-           for name in ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")},
-        stale_wait_s=None if wait is None else whole(wait),
-        references=tuple(ip_address(text(item)) for item in few(data.get("references", []), MAX_REFERENCES)),
-        preferred=(preferred := text(data.get("preferred") or "")),
-        # Without a preferred gateway there is no delay: digests do not depend on what was typed beside it.
-        preferred_delay_min=whole(data.get("preferred_delay_min", delay)) if preferred else delay,
-    )
-
-
-
-
-
-def _kind(value: object) -> LinkKind:
-    if value == "sync" or value == "backup" or value == "service":
-        return value
-    raise ValueError(f"not a kind of link: {value!r:.60}")
-
-
-# The intervals that the decision core goes by, as an operator's settings give them.
 
 
 def timing_of(advanced: Advanced) -> Timing:

@@ -18,23 +18,24 @@ import hashlib
 import hmac
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from enum import Enum
 from functools import cached_property
-from typing import Any
+from typing import Annotated, Any
 
 from ..errors import ClusterError
 from ..heartbeat.topology import Key
 from .model import Settings
 from .model import from_dict as settings_from_dict
 from .model import to_dict as settings_to_dict
-from .values import text, whole
+from .values import REQUIRED, Constraint, Json, Text, between, read
 
 #: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
 MOST_NUMBER = 2**31 - 1
 #: Forebears remembered. A gateway that missed more revisions than this finds a conflict, and loses nothing.
 MAX_LINEAGE = 64
 
+_Digest = Annotated[str, Constraint(lambda text: len(text) in (0, 64), "a digest")]
 _SIGNING_LABEL = b"hsmx-cluster settings revision 1\0"
 
 
@@ -63,35 +64,27 @@ class Revision:
     :param key_id: cluster key of the signature.
     """
 
-    number: int
-    parent: str
-    merged: str
-    author: str
-    author_name: str
-    changed_at: str
-    settings: Settings
-    key_id: int = 0
-    signature: bytes = b""
+    number: Annotated[int, between(0, MOST_NUMBER)]
+    parent: _Digest
+    merged: _Digest
+    author: Text
+    author_name: Text
+    changed_at: Text
+    settings: Annotated[Settings, settings_from_dict]
+    key_id: Annotated[int, between(0, MOST_NUMBER), REQUIRED] = 0
+    signature: Annotated[bytes, REQUIRED] = b""
 
     @cached_property
     def digest(self) -> str:
         """SHA-256 of everything but the signature, 64 hex digits."""
-        return hashlib.sha256(json.dumps(self._body(), sort_keys=True).encode()).hexdigest()
-
-    def _body(self) -> dict[str, Any]:
-        return {
-            "number": self.number,
-            "parent": self.parent,
-            "merged": self.merged,
-            "author": self.author,
-            "author_name": self.author_name,
-            "changed_at": self.changed_at,
-            "settings": settings_to_dict(self.settings),
-        }
+        body = {name: value for name, value in self.to_dict().items() if name not in ("key_id", "signature")}
+        return hashlib.sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()
 
     def signed(self, key: Key) -> Revision:
         """Return the revision with a signature by a cluster key."""
-        return replace(self, key_id=key.key_id, signature=_signature(key, self.digest))
+        signed = replace(self, key_id=key.key_id, signature=_signature(key, self.digest))
+        vars(signed)["digest"] = self.digest  # keeps the cached value: the signature is not part of it
+        return signed
 
     def verify(self, keys: Sequence[Key]) -> None:
         """Raise :class:`RevisionRefused` unless one of the cluster's keys signed it."""
@@ -100,26 +93,17 @@ class Revision:
                 return
         raise RevisionRefused("signature", "The settings are not signed with this cluster's key.")
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         """Return the form that travels in sealed messages."""
-        return {**self._body(), "key_id": self.key_id, "signature": self.signature.hex()}
+        data = {field.name: getattr(self, field.name) for field in fields(self)}
+        return {**data, "settings": settings_to_dict(self.settings), "signature": self.signature.hex()}
 
     @classmethod
     def from_dict(cls, data: Any) -> Revision:
         """Return a revision from its dict form; anything malformed raises a typed error."""
         try:
-            return cls(
-                number=whole(data["number"], 0, MOST_NUMBER),
-                parent=_digest(data["parent"]),
-                merged=_digest(data["merged"]),
-                author=text(data["author"]),
-                author_name=text(data["author_name"]),
-                changed_at=text(data["changed_at"]),
-                settings=settings_from_dict(data["settings"]),
-                key_id=whole(data["key_id"], 0, MOST_NUMBER),
-                signature=bytes.fromhex(text(data["signature"])),
-            )
-        except (KeyError, TypeError, ValueError, AttributeError):
+            return read(cls, data)
+        except ValueError:
             raise RevisionRefused("malformed", "The settings revision cannot be read.") from None
 
 
@@ -160,7 +144,7 @@ class Offer:
     lineage: tuple[str, ...]
     conflict: Revision | None
 
-    def to_dict(self) -> dict[str, Any]:
+    def to_dict(self) -> Json:
         return {
             "applied": self.applied.to_dict(),
             "lineage": list(self.lineage),
@@ -175,7 +159,7 @@ class Offer:
             the heartbeats of this process feel, and most offers bring what both have.
         """
         try:
-            lineage = tuple(_digest(digest) for digest in data["lineage"])
+            lineage = read(tuple[_Digest, ...], data["lineage"])
             same = known is not None and known.to_dict() == data["applied"]
             applied = known if known is not None and same else Revision.from_dict(data["applied"])
             conflict = Revision.from_dict(data["conflict"]) if data["conflict"] is not None else None
@@ -357,9 +341,3 @@ def conflict_is_mine(heads: Heads, node_id: str) -> bool:
 
 def _signature(key: Key, digest: str) -> bytes:
     return hmac.digest(key.secret, _SIGNING_LABEL + digest.encode(), "sha256")
-
-
-def _digest(value: object) -> str:
-    if not isinstance(value, str) or len(value) not in (0, 64):
-        raise ValueError("not a digest")
-    return value

@@ -4,13 +4,14 @@
 
     aliases: Annotated[tuple[Alias, ...], max_length(2000), OMIT_DEFAULT] = ()
 
+A function in an ``Annotated`` hint replaces the reader of that field.
 Unknown keys are dropped, because a newer peer may send more. A dataclass can set ``refuses_unknown_keys``.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import MISSING, dataclass, fields
 from enum import EnumType
 from functools import cache, reduce
@@ -27,6 +28,7 @@ from ipaddress import (
 )
 from itertools import cycle
 from operator import or_
+from socket import AF_INET, inet_ntoa, inet_pton
 from types import NoneType
 from typing import (
     Annotated,
@@ -52,10 +54,8 @@ _Reader = Callable[[Any], Any]
 MOST = 2**31
 #: Marks a field that :func:`write` omits while it has its default. Adding such a field changes no existing digest.
 OMIT_DEFAULT = object()
-#: Types that are written as text.
-_PARSERS: dict[Any, _Reader] = {
-    Address: ip_address, Interface: ip_interface, AnyNetwork: ip_network, bytes: bytes.fromhex,
-}  # fmt: skip
+#: Marks a field that must be in the data although it has a default.
+REQUIRED = object()
 
 
 @dataclass(frozen=True)
@@ -77,6 +77,10 @@ def printable(limit: int) -> Constraint:
 
 def between(lowest: float, highest: float) -> Constraint:
     return Constraint(lambda data: lowest <= data <= highest, f"a number from {lowest} to {highest}")
+
+
+def one_of(*choices: str) -> Constraint:
+    return Constraint(choices.__contains__, f"one of {', '.join(choices)}")
 
 
 def matches(pattern: str) -> Constraint:
@@ -106,16 +110,20 @@ def write(value: Any) -> Any:
     """Return a value as JSON data; the inverse of :func:`read`."""
     if value is None or isinstance(value, (str, int, float)):
         return value
-    if isinstance(value, (tuple, list)):
-        return [write(item) for item in value]
+    if isinstance(value, IPv4Interface):  # faster than str()
+        return f"{inet_ntoa(value.packed)}/{value.network.prefixlen}"
     if isinstance(value, (IPv4Address, IPv6Address, IPv4Network, IPv6Network)):
         return str(value)
-    if isinstance(value, bytes):
-        return value.hex()
+    if hasattr(value, "__dataclass_fields__"):
+        data = {}
+        for name, omitted in _written(value.__class__):
+            item = getattr(value, name)
+            if omitted is MISSING or item != omitted:
+                data[name] = item if type(item) is str else write(item)
+        return data
     if isinstance(value, Mapping):
         return {key: write(item) for key, item in value.items()}
-    return {name: write(getattr(value, name)) for name, omitted in _written(value.__class__)
-            if omitted is MISSING or getattr(value, name) != omitted}  # fmt: skip
+    return value.hex() if isinstance(value, bytes) else [write(item) for item in value]
 
 
 @cache
@@ -124,6 +132,21 @@ def _written(cls: Any) -> list[tuple[str, object]]:
     hints = get_type_hints(cls, include_extras=True)
     return [(field.name, field.default if OMIT_DEFAULT in get_args(hints[field.name]) else MISSING)
             for field in fields(cls)]  # fmt: skip
+
+
+def _parse_interface(text: str) -> Interface:
+    """Return the same as ``ip_interface``, but faster: there may be thousands of aliases."""
+    try:
+        address, prefix = text.split("/")
+        return IPv4Interface((inet_pton(AF_INET, address), prefix))
+    except (OSError, ValueError):
+        return ip_interface(text)
+
+
+#: Types that are written as text.
+_PARSERS: dict[Any, _Reader] = {
+    Address: ip_address, Interface: _parse_interface, AnyNetwork: ip_network, bytes: bytes.fromhex,
+}  # fmt: skip
 
 
 @cache
@@ -141,9 +164,10 @@ def _reader(hint: Any) -> _Reader:
         read_text = _reader(Text)
         return lambda data: parse(read_text(data))
     if origin is Literal:
-        return lambda data: data if isinstance(data, str) and data in args else _refuse(f"one of {args}")
+        return _constrained(_reader(str), one_of(*args))
     if origin in (Annotated, NotRequired):
-        return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), _reader(args[0]))
+        base = next(filter(callable, args[1:]), None) or _reader(args[0])
+        return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), base)
     if origin in (tuple, list):
         return _sequence(origin, args)
     if origin in (dict, Mapping):
@@ -186,6 +210,7 @@ def _record(cls: Any) -> _Reader:
     hints = get_type_hints(cls, include_extras=True)
     if not is_typeddict(cls):
         required = {field.name for field in fields(cls) if field.default is field.default_factory is MISSING}
+        required |= {name for name, hint in hints.items() if REQUIRED in get_args(hint)}
     else:  # __required_keys__ overlooks NotRequired in postponed annotations
         required = {name for name in cls.__required_keys__ if get_origin(hints[name]) is not NotRequired}
     readers = {name: _reader(hint) for name, hint in hints.items()}
@@ -236,22 +261,3 @@ def whole(value: object, lowest: int = -MOST, highest: int = MOST) -> int:
     return value
 
 
-def flag(value: object) -> bool:
-    """Return true or false.
-
-    :raises ValueError: it is neither.
-    """
-    if not isinstance(value, bool):
-        raise ValueError(f"not true or false: {value!r:.60}")
-    return value
-
-
-def few(items: Iterable[T], most: int) -> list[T]:
-    """Return a few items.
-
-    :raises ValueError: there are more.
-    """
-    found = list(items)
-    if len(found) > most:
-        raise ValueError(f"more than {most} entries")
-    return found

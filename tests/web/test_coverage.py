@@ -165,4 +165,4 @@ def test_the_agent_checks_what_it_is_told() -> None:
     good = json.loads(AgentConfig("/state", "/state/agent.sock", "1").to_json())
     for scope in ("{", '{"tables": [7]}', '{"tables": [{"schema": "public", "table": "", "kind": "shared"}]}', 7):
         with pytest.raises(ConfigError):
-            AgentConfig.from_json(json.dumps({**good, "scope": scope}))
+            Scope.from_json(AgentConfig.from_json(json.dumps({**good, "scope": scope})).scope)

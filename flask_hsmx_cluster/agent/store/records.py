@@ -2,184 +2,84 @@
 
 from __future__ import annotations
 
-from ipaddress import ip_address, ip_interface, ip_network
+from collections.abc import Iterable
+from dataclasses import fields
+from itertools import product
+from typing import TypeVar
 
 from sqlalchemy import delete
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
 from ...decision.model import MOST_TERM
-from ...interfaces.config import Interface, NetworkInterface
-from ...networks.config import Alias, Network, Route
-from ...notify import config as notify_config
-from ...pppoe import config as pppoe_config
 from ...renewal.guide import Guide
-from ...settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP
+from ...settings.model import Settings
 from ...settings.revisions import Revision
+from ...settings.values import Json, read, write
 from .sqlite import StoreFile, damaged
 
-_GUIDE = ("number", "kind", "began_at", "by", "ended_at")
-_GATEWAY = ("node_id", "name", "boot", "fingerprint", "not_after", "firmware", "version")
+Row = TypeVar("Row", bound=m.Base)
+#: Text columns that hold a list, one item per line.
+_LINE_COLUMNS = {"recipients", "names"}
 #: A counter that has come this far begins anew with the next cluster.
 MANY_TERMS = MOST_TERM // 2
 
 
+def _to_rows(model: type[Row], items: list[Json]) -> list[Row]:
+    """Return the rows of dict forms, which it consumes. A list becomes child rows, or the lines of a text column."""
+    mapper = class_mapper(model)
+    for child, data in product(mapper.relationships, items):
+        numbered = [{**item, "position": at} for at, item in enumerate(data.get(child.key, ()))]
+        data[child.key] = _to_rows(child.mapper.class_, numbered)
+    for name, data in product(_LINE_COLUMNS.intersection(mapper.columns.keys()), items):
+        data[name] = "\n".join(data[name])
+    return [model(**data) for data in items]
+
+
+def _from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
+    """Return the dict forms of rows; the inverse of :func:`_to_rows`."""
+    mapper = class_mapper(model)
+    names = [attribute.key for attribute in mapper.attrs if attribute.key not in ("revision", "position")]
+    found = [{name: getattr(row, name) for name in names} for row in rows]
+    for child, data in product(mapper.relationships, found):
+        data[child.key] = _from_rows(child.mapper.class_, data[child.key])
+    for name, data in product(_LINE_COLUMNS.intersection(names), found):
+        data[name] = data[name].splitlines()
+    return found
+
+
 def revision_row(revision: Revision) -> m.SettingsRevision:
-    """Return the rows of a revision."""
-    settings, advanced = revision.settings, revision.settings.advanced
-    return m.SettingsRevision(
-        digest=revision.digest,
-        number=revision.number,
-        parent=revision.parent,
-        merged=revision.merged,
-        author=revision.author,
-        author_name=revision.author_name,
-        changed_at=revision.changed_at,
-        key_id=revision.key_id,
-        signature=revision.signature,
-        cluster_id=settings.cluster_id,
-        heartbeat_ms=advanced.heartbeat_ms,
-        ping_pongs=advanced.ping_pongs,
-        lease_s=advanced.lease_s,
-        boot_hold_s=advanced.boot_hold_s,
-        announce_refresh_s=advanced.announce_refresh_s,
-        stale_wait_s=advanced.stale_wait_s,
-        preferred=advanced.preferred,
-        preferred_delay_min=advanced.preferred_delay_min,
-        nodes=[
-            m.RevisionNode(position=at, node_id=node.node_id, name=node.name) for at, node in enumerate(settings.nodes)
-        ],
-        virtual_ips=[
-            m.RevisionVirtualIP(
-                position=at,
-                address=str(vip.address),
-                port=vip.port,
-                off_subnet=vip.off_subnet,
-                virtual_mac=vip.virtual_mac,
-            )
-            for at, vip in enumerate(settings.virtual_ips)
-        ],
-        links=[
-            m.RevisionLink(
-                position=at,
-                kind=link.kind,
-                ends=[
-                    m.RevisionLinkEnd(position=place, node_id=node_id, port=end.port, address=str(end.address))
-                    for place, (node_id, end) in enumerate(link.ends.items())
-                ],
-            )
-            for at, link in enumerate(settings.links)
-        ],
-        references=[
-            m.RevisionReference(position=at, address=str(address)) for at, address in enumerate(advanced.references)
-        ],
-        networks=[
-            m.RevisionNetwork(
-                position=at, address=str(one.address), port=one.port, name=one.name, advertise=one.advertise,
-                dns=str(one.dns) if one.dns else None,
-            )
-            for at, one in enumerate(settings.networks)
-        ],
-        aliases=[
-            m.RevisionAlias(position=at, address=str(one.address), port=one.port, note=one.note)
-            for at, one in enumerate(settings.aliases)
-        ],
-        routes=[
-            m.RevisionRoute(position=at, destination=str(one.destination), via=str(one.via), port=one.port)
-            for at, one in enumerate(settings.routes)
-        ],
-        pppoe=[m.RevisionPPPoE(position=at, **vars(one)) for at, one in enumerate(settings.pppoe)],
-        notify=[
-            m.RevisionNotify(**{**vars(one), "position": at, "recipients": "\n".join(one.recipients)})
-            for at, one in enumerate(settings.notify)
-        ],
-        interfaces=[
-            m.RevisionInterface(position=at, port=one.port, apart=one.apart, node_id=node, address=str(address))
-            for at, (one, node, address) in enumerate(
-                (one, node, address) for one in settings.interfaces
-                for node, addresses in one.addresses.items() for address in addresses
-            )
-        ],
-    )
+    """Return the rows of a revision. The tables are flatter than the dict form, and omit no default."""
+    data = revision.to_dict()
+    data |= data.pop("settings")
+    references = [{"address": address} for address in data.pop("advanced")["references"]]
+    data |= vars(revision.settings.advanced) | {"references": references}
+    for link in data["links"]:
+        link["ends"] = [{"node_id": node, **end} for node, end in link["ends"].items()]
+    for network in data.get("networks", ()):
+        network.setdefault("advertise", "")
+    data["interfaces"] = [
+        {"port": entry["port"], "apart": entry["apart"], "node_id": node, "address": address}
+        for entry in data.get("interfaces", ()) for node, own in entry["addresses"].items() for address in own
+    ]  # fmt: skip
+    return _to_rows(m.SettingsRevision, [{**data, "digest": revision.digest, "signature": revision.signature}])[0]
 
 
 def revision_from_row(row: m.SettingsRevision) -> Revision:
-    """Return the revision of its rows.
+    """Return the revision stored in a row and its children.
 
-    :raises ValueError: an address in them is malformed.
+    :raises ValueError: a value is malformed.
     """
-    settings = Settings(
-        cluster_id=row.cluster_id,
-        nodes=tuple(Node(node.node_id, node.name) for node in row.nodes),
-        virtual_ips=tuple(
-            VirtualIP(ip_interface(vip.address), vip.port, vip.off_subnet, vip.virtual_mac) for vip in row.virtual_ips
-        ),
-        links=tuple(
-            Link(
-                link.kind,  # type: ignore[arg-type]  # one of three words, or the digest does not match
-                {end.node_id: LinkEnd(end.port, ip_interface(end.address)) for end in link.ends},
-            )
-            for link in row.links
-        ),
-        advanced=Advanced(
-            heartbeat_ms=row.heartbeat_ms,
-            ping_pongs=row.ping_pongs,
-            lease_s=row.lease_s,
-            boot_hold_s=row.boot_hold_s,
-            announce_refresh_s=row.announce_refresh_s,
-            stale_wait_s=row.stale_wait_s,
-            preferred=row.preferred,
-            preferred_delay_min=row.preferred_delay_min,
-            references=tuple(ip_address(item.address) for item in row.references),
-        ),
-        networks=tuple(
-            Network(
-                ip_interface(one.address), one.port, one.name, one.advertise, ip_address(one.dns) if one.dns else None
-            )
-            for one in row.networks
-        ),
-        aliases=tuple(Alias(ip_interface(one.address), one.port, one.note) for one in row.aliases),
-        routes=tuple(Route(ip_network(one.destination), ip_address(one.via), one.port) for one in row.routes),
-        pppoe=tuple(
-            pppoe_config.Connection(
-                one.name, one.port, one.user, one.password, one.service, one.concentrator, one.mtu, one.default_route,
-                one.enabled,
-            )
-            for one in row.pppoe
-        ),
-        interfaces=_interfaces(row.interfaces),
-        notify=tuple(
-            notify_config.Target(
-                one.name, one.kind, one.address, one.user, one.password, one.security, one.sender,
-                tuple(one.recipients.split("\n")) if one.recipients else (), one.fingerprint, one.least,
-                one.repeat_min, one.remind_h, one.enabled,
-            )
-            for one in row.notify
-        ),
-    )
-    return Revision(
-        number=row.number,
-        parent=row.parent,
-        merged=row.merged,
-        author=row.author,
-        author_name=row.author_name,
-        changed_at=row.changed_at,
-        settings=settings,
-        key_id=row.key_id,
-        signature=row.signature,
-    )
-
-
-def _interfaces(rows: list[m.RevisionInterface]) -> tuple[NetworkInterface, ...]:
-    found: dict[str, dict[str, tuple[Interface, ...]]] = {}
-    apart = {row.port: row.apart for row in rows}
-    for row in rows:
-        ends = found.setdefault(row.port, {})
-        ends[row.node_id] = (*ends.get(row.node_id, ()), ip_interface(row.address))
-    return tuple(NetworkInterface(port, ends, apart[port]) for port, ends in found.items())
-
-
-# A renewal as rows of typed columns, and back.
+    [data] = _from_rows(m.SettingsRevision, [row])
+    data["references"] = [reference["address"] for reference in data["references"]]
+    for link in data["links"]:
+        link["ends"] = {end["node_id"]: end for end in link["ends"]}
+    ports: Json = {}
+    for own in data["interfaces"]:
+        entry = ports.setdefault(own["port"], {**own, "addresses": {}})
+        entry["addresses"].setdefault(own["node_id"], []).append(own["address"])
+    data["settings"] = read(Settings, {**data, "advanced": data, "interfaces": list(ports.values())})
+    return Revision(**{field.name: data[field.name] for field in fields(Revision)})
 
 
 class GuideStore(StoreFile):
@@ -191,12 +91,9 @@ class GuideStore(StoreFile):
             row = session.get(m.Guide, 1)
             if row is None:
                 return None
-            before = [
-                {**{key: getattr(one, key) for key in _GATEWAY}, "names": one.names.splitlines()}
-                for one in row.gateways
-            ]
+            [data] = _from_rows(m.Guide, [row])
             try:
-                return Guide.from_dict({**{key: getattr(row, key) for key in _GUIDE}, "before": before})
+                return Guide.from_dict({**data, "before": data["gateways"]})
             except ValueError:
                 raise damaged(self.path, "a renewal cannot be read") from None
 
@@ -204,15 +101,9 @@ class GuideStore(StoreFile):
         """Store it in the place of the former one."""
         with self._session() as session:
             session.execute(delete(m.Guide))
-            gateways = [
-                m.GuideGateway(position=at, **{**vars(one), "names": "\n".join(one.names)})
-                for at, one in enumerate(guide.before)
-            ]
-            row = {key: value for key, value in vars(guide).items() if key != "before"}
-            session.add(m.Guide(id=1, gateways=gateways, **row))
-
-
-# Terms in the node store.
+            data = write(guide)
+            data["gateways"] = data.pop("before")
+            session.add_all(_to_rows(m.Guide, [data]))
 
 
 class TermStore(GuideStore):

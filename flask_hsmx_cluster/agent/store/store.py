@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Annotated, TypeVar
 from uuid import uuid4
 
 from sqlalchemy import delete, func, select
@@ -25,6 +25,7 @@ from ...heartbeat.topology import Key
 from ...linux.clock import Moment, machine_boot_id
 from ...logs import Trouble
 from ...settings.revisions import Heads, Revision, RevisionRefused
+from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
 from .records import TermStore, revision_from_row, revision_row
@@ -63,12 +64,14 @@ _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
 class PeerFacts:
     """What the other gateway last told about itself."""
 
-    node_id: str
-    name: str
-    firmware: str
-    version: str
-    protocol: int
-    http_port: int
+    refuses_unknown_keys = True
+
+    node_id: Annotated[str, max_length(128)]
+    name: Annotated[str, max_length(128)]
+    firmware: Annotated[str, max_length(128)]
+    version: Annotated[str, max_length(128)]
+    protocol: Annotated[int, between(0, 65535)]
+    http_port: PortNumber
 
 
 @dataclass(frozen=True)
@@ -111,7 +114,7 @@ class NodeStore(TermStore):
     def __init__(self, path: Path, node_name: str = "") -> None:
         self.node_name = node_name
         self._stored_peer: PeerFacts | None = None
-        self._remembered: dict[str, Any] = {}
+        self._remembered: Json = {}
         self.recorded = 0  # events since the start: whoever waits for new ones need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
         super().__init__(path)
@@ -285,7 +288,11 @@ class NodeStore(TermStore):
         for revision in (heads.applied, heads.prepared, heads.conflict, heads.there):
             if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
                 row = revision_row(revision)
-                if revision_from_row(row).digest != revision.digest:  # read back, it would count as damage
+                try:
+                    intact = revision_from_row(row).digest == revision.digest
+                except ValueError:
+                    intact = False
+                if not intact:  # the next read would report a damaged store
                     raise RevisionRefused("malformed", "These settings cannot be stored as they are.")
                 session.add(row)
         session.flush()
@@ -349,7 +356,7 @@ class NodeStore(TermStore):
             session.add(m.Joining(id=1, address=address, http_port=http_port))
             self._write_keys(session, keys)
             self._write_retired_keys(session, retired)
-            session.add(_peer_row(peer))
+            session.add(m.Peer(id=1, **vars(peer)))
 
     def finish_joining(self, heads: Heads) -> None:
         """Put the agreed settings in force."""
@@ -375,7 +382,7 @@ class NodeStore(TermStore):
                 return
             session.execute(delete(m.Peer))
             if peer is not None:
-                session.add(_peer_row(peer))
+                session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerFacts) -> None:
         """The same for what rides along with each request: where it cannot be written, it holds all the same, and is
@@ -455,14 +462,7 @@ class NodeStore(TermStore):
         with self._session() as session:
             session.execute(delete(m.Pairing))
             if state is not None:
-                session.add(
-                    m.Pairing(
-                        code_hash=state.code_hash,
-                        boot_id=machine_boot_id(),
-                        expires_at_s=state.expires_at_s,
-                        joiner=state.joiner,
-                    )
-                )
+                session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
 
     # -- the data's standing ----------------------------------------------------------------------------------
 
@@ -517,7 +517,7 @@ class NodeStore(TermStore):
         else:
             self._trouble.over()
 
-    def events(self, limit: int = 100, before: int | None = None) -> list[dict[str, Any]]:
+    def events(self, limit: int = 100, before: int | None = None) -> list[Json]:
         """Return events, newest first, as the verb ``events`` does."""
         query = select(m.Event).order_by(m.Event.id.desc()).limit(limit)
         if before is not None:
@@ -544,15 +544,3 @@ class NodeStore(TermStore):
 
 def _machine_digest(machine: str) -> str:
     return hashlib.sha256(b"hsmx-cluster machine\0" + machine.encode()).hexdigest() if machine else ""
-
-
-def _peer_row(peer: PeerFacts) -> m.Peer:
-    return m.Peer(
-        id=1,
-        node_id=peer.node_id,
-        name=peer.name,
-        firmware=peer.firmware,
-        version=peer.version,
-        protocol=peer.protocol,
-        http_port=peer.http_port,
-    )

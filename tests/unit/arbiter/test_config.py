@@ -64,5 +64,5 @@ def test_what_has_no_effect_is_refused(name: str) -> None:
 def test_an_agent_refuses_what_it_cannot_read() -> None:
     for text in ("[", "[]", "{}", '{"endpoints": ["http://192.0.2.7:1"], "ca": "", "certificate": "", "key": ""}'):
         with pytest.raises(ConfigError):
-            AgentConfig("/s", "/s/a", "1", arbiter=text)
+            ArbiterConfig.from_json(text)
     assert address_of("https://[2001:db8::7]:2379") == ("2001:db8::7", 2379)

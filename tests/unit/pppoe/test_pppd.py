@@ -17,7 +17,8 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.pppoe.pppd import Connection, PppdLog
+from flask_hsmx_cluster.pppoe.config import LONGEST, Connection
+from flask_hsmx_cluster.pppoe.pppd import PppdLog
 from sample_app.lab import pppd_stand_in
 
 PPPD = shutil.which("pppd", path="/usr/sbin:/sbin")
@@ -52,7 +53,7 @@ def test_each_text_is_one_word_or_refused(texts: dict[str, str]) -> None:
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @settings(max_examples=60, deadline=None)
-@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= pppd.LONGEST))
+@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= LONGEST))
 def test_pppd_itself_reads_the_same_word(text: str) -> None:
     """It names the option that it does not know; options are read before it looks for the kernel's PPP.
 

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 import pytest
 
-from flask_hsmx_cluster.settings.values import OMIT_DEFAULT, Address, PortNumber, Text, matches, max_length, read, write
+from flask_hsmx_cluster.settings.values import (
+    OMIT_DEFAULT,
+    Address,
+    Interface,
+    PortNumber,
+    Text,
+    matches,
+    max_length,
+    read,
+    write,
+)
 
 
 @dataclass(frozen=True)
@@ -49,6 +59,18 @@ def test_optional_keys_may_be_missing_and_unknown_keys_are_dropped():
 def test_data_of_another_type_or_out_of_bounds_is_refused(hint, data):
     with pytest.raises(ValueError):
         read(hint, data)
+
+
+@pytest.mark.parametrize("address", ["10.0.0.1", "10.0.0.01", "10.1", "0x0a.0.0.1", "10.0.0.1 ", "::1", "١.0.0.1"])
+@pytest.mark.parametrize("prefix", ["", "/", "/24", "/024", "/33", "/+8", "/255.255.0.0", "/8/8"])
+def test_an_interface_is_read_as_the_standard_library_does(address, prefix):
+    try:
+        expected = ip_interface(address + prefix)
+    except ValueError:
+        with pytest.raises(ValueError):
+            read(Interface, address + prefix)
+    else:
+        assert read(Interface, address + prefix) == expected
 
 
 def test_an_error_names_the_field_but_not_its_text():
