@@ -1,4 +1,4 @@
-"""Shared by the clients of HTTP and TLS: bounded bodies, and failed handshakes in words."""
+"""Helpers for HTTP and TLS clients. Avoids importing :mod:`ssl`, which the agent does not load."""
 
 from __future__ import annotations
 
@@ -9,27 +9,24 @@ OLD_VERSION = ("UNSUPPORTED_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
 
 
 def read_body(response: HTTPResponse, most: int) -> bytes:
-    """Return a body, or the first ``most`` bytes of a longer one; ``response.length`` is then what is missing.
+    """Read at most ``most`` bytes of a body. ``response.length`` is then the unread remainder.
 
-    ``HTTPResponse.read`` believes a chunk of size -1 and reads on until the end, however far that is. It never fills
-    more than the buffer that it is given.
+    ``HTTPResponse.read`` accepts a chunk size of -1 and then reads without limit; ``readinto`` is bounded.
 
-    :raises http.client.HTTPException: the body is not as it says.
+    :raises http.client.HTTPException: the body is malformed.
     """
     buffer = bytearray(most)
     return bytes(memoryview(buffer)[: response.readinto(buffer)])
 
 
-# Why a TLS handshake has failed, in words. It does not import :mod:`ssl`, which the agent does without.
-
 
 def why_failed(error: OSError) -> str:
-    """Return what the server does, to follow its name in a sentence."""
+    """Explain a failed TLS handshake, as a phrase that follows the server's name."""
     reason = getattr(error, "reason", None) or error.strerror or "no answer"
     if reason in OLD_VERSION:
         return "speaks only an old version of TLS, below 1.2"
     if reason == "UNSAFE_LEGACY_RENEGOTIATION_DISABLED" or reason.endswith("_TOO_SMALL"):
         return f"speaks TLS in a way that is no longer safe ({reason})"
-    if reason.startswith(("SSLV3_ALERT_", "TLSV1_", "TLSV13_")):  # an alert: only a server of TLS sends one
+    if reason.startswith(("SSLV3_ALERT_", "TLSV1_", "TLSV13_")):  # only a TLS server sends alerts
         return f"speaks TLS, but refuses the handshake ({reason})"
     return f"does not speak TLS as expected ({reason})"

@@ -1,10 +1,9 @@
-"""The log of every process of the package: one way for all, on standard error.
+"""Logging to standard error, for all processes of the package.
 
-Under systemd each line begins with its priority (sd-daemon(3)), so that ``journalctl -p warning`` finds it; the journal
-itself knows the time. In a terminal or a file a line has time, level and logger.
+Under systemd each line begins with its priority (sd-daemon(3)), so that ``journalctl -p warning`` works; the journal
+adds the time. Elsewhere a line has time, level and logger.
 
-``WARNING`` and above is for what a person should look at. What is tried again and again says so once: see
-:class:`Trouble`.
+``WARNING`` and above need an operator's attention. Retried operations log a failure once: see :class:`Trouble`.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ log = logging.getLogger(__name__)
 #: Environment variable with the level, for processes that the agent starts.
 LEVEL = "HSMX_AGENT_LOG_LEVEL"
 READABLE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
-#: An unexpected error that comes again at the same place is only counted for this long, s.
+#: Repeats of an unexpected error are counted instead of logged for this long.
 ERROR_AGAIN_S = 3600.0
-#: Different causes of one trouble that are said; further ones are only counted.
+#: Distinct causes logged per :class:`Trouble`. Further ones are only counted.
 MOST_CAUSES = 10
-#: Priorities of syslog(3), by the least level that has them.
+#: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
 _OURS = __package__ or "flask_hsmx_cluster"
 
 
 def set_up(level: str | None = None) -> None:
-    """Set up the log of this process. A host's app that has set up its own keeps that.
+    """Configure logging, unless the host app already has.
 
-    :param level: name of the least level that is written; that of the agent, or ``INFO``, if None.
+    :param level: the minimum level; defaults to the agent's, or ``INFO``.
     """
     handler = logging.StreamHandler()
     handler.setFormatter(ForJournal() if to_journal() else logging.Formatter(READABLE))
@@ -52,7 +51,7 @@ def to_journal() -> bool:
 
 
 class ForJournal(logging.Formatter):
-    """Begins each line with its priority, those of a traceback, too."""
+    """Prefixes each line with its priority, including traceback lines."""
 
     def format(self, record: logging.LogRecord) -> str:
         priority = next((number for level, number in _PRIORITIES if record.levelno >= level), 7)
@@ -63,7 +62,7 @@ class ForJournal(logging.Formatter):
 
 
 class ErrorsOnce(logging.Filter):
-    """Lets an unexpected error pass once, with its traceback; the next ones at the same place are only counted."""
+    """Logs an unexpected error once with its traceback, and counts repeats from the same line."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -85,11 +84,10 @@ class ErrorsOnce(logging.Filter):
 
 
 class Trouble:
-    """What is tried again and again, such as a job: its failure is said once for each cause, and its end once.
+    """Logging for a retried operation: each cause of failure is logged once, and so is the recovery.
 
-    :param log: the logger of whoever tries.
-    :param over: what is said when it succeeds again, without a full stop.
-    :param level: how grave it is; ``INFO`` if an alarm tells people.
+    :param over: the recovery message, without a full stop.
+    :param level: the level of failures; ``INFO`` if an alarm also reports them.
     """
 
     def __init__(self, log: logging.Logger, over: str, level: int = logging.INFO) -> None:
@@ -98,10 +96,10 @@ class Trouble:
         self._times, self._since, self._level = 0, 0.0, level
 
     def failed(self, text: str, unexpected: bool = False) -> None:
-        """Take note of a failure.
+        """Record a failure.
 
         :param text: a sentence with the cause.
-        :param unexpected: nobody has foreseen it: the exception that is being handled is an error, with its traceback.
+        :param unexpected: log the current exception as an error, with its traceback.
         """
         cause = _cause(text)
         if not self._times:
@@ -115,19 +113,19 @@ class Trouble:
         self._log.log(level, "%s", text, exc_info=unexpected)
 
     def over(self) -> None:
-        """Take note of a success."""
+        """Record a success."""
         if not self._times:
             return
         times = "once" if self._times == 1 else f"{self._times} times"
         lasted_s = time.monotonic() - self._since
         self._times = 0
         self._causes.clear()
-        level = min(self._level, logging.WARNING)  # nobody need do anything any more
+        level = min(self._level, logging.WARNING)  # a recovery needs no action
         self._log.log(level, "%s, after it had failed %s in %.0f s", self._over, times, lasted_s)
 
 
 def _cause(text: str) -> str:
-    """Return a sentence without its numbers, such as times: they make no other cause."""
+    """Mask numbers, so that messages that only differ in a time or count have the same cause."""
     return re.sub(r"\d+", "0", text)
 
 

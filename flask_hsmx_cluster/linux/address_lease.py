@@ -45,39 +45,39 @@ from .ports import Port, write_sysctl
 from .virtual_mac import switch_message
 
 Interface = IPv4Interface | IPv6Interface
-#: What the kernel knows an address by: the number of its device, and the address.
+#: The kernel identifies an address by its interface index and IP address.
 Key = tuple[int, str]
-#: Metric of shared routes: before those of netplan and NetworkManager (from 100 on), behind those without one (0). It
-#: tells them from the machine's own, which they neither replace nor take along.
+#: Metric of shared routes: preferred to netplan's and NetworkManager's (100 and up), but not to routes without one (0).
+#: A distinct metric ensures that the machine's own routes are never replaced or deleted.
 ROUTE_METRIC = 50
-#: Number of the routing protocol (``ip route show proto 72``): nobody else's.
+#: An otherwise unused routing protocol number (``ip route show proto 72``).
 ROUTE_PROTOCOL = 72
-#: Metric and protocol of a shared address's route to its own network. It stands behind the kernel's, which goes with
-#: the port's own address, or when somebody flushes routes.
+#: Metric and protocol of a shared address's connected route. It backs up the kernel's route, which disappears with the
+#: port's own address or when routes are flushed.
 FALLBACK_METRIC, FALLBACK_PROTOCOL = 4096, 74
-#: Aliases are renewed in so many turns, each one a renewal: a thousand at every renewal cost twice as much, and one
-#: that is missed leaves them a quarter of a lease still.
+#: Aliases are split into this many groups, and each renewal covers one. That halves the cost of a thousand aliases, and
+#: a missed renewal still leaves a quarter of the lease.
 ALIAS_TURNS = 2
 _IFA_F_NODAD = 0x02
 _ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 _NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
-#: Where IFA_LOCAL's value begins; IFA_ADDRESS follows: after the headers of message, address and attribute, bytes.
+#: Offset of IFA_LOCAL's value, after the message, address and attribute headers. IFA_ADDRESS follows.
 _LOCAL_AT = 16 + 8 + 4
 _MAIN_TABLE, _UNICAST, _SCOPE_LINK = 254, 1, 253
 
 
 @dataclass(frozen=True)
 class SharedAddress:
-    """A shared address on a port of this machine, with the prefix length that it gets there.
+    """A shared address on a local port, with the prefix length that it gets there.
 
-    :param index: the kernel's number of the device that carries it: the port, or its virtual MAC's.
+    :param index: interface index of the port, or of its macvlan.
     :param switched: that device is up only while this gateway holds the address.
-    :param alias: one of many; renewed less often, announced after the others.
-    :param network: where its neighbours are; None for a host address, and for a link-local one.
+    :param alias: aliases are renewed less often and announced last.
+    :param network: the connected network; None for host and link-local addresses.
     """
 
     interface: Interface
-    port: str = field(compare=False)  # one that was renamed is the same, and so is an alias that became a virtual IP
+    port: str = field(compare=False)  # still equal after a port is renamed or an alias becomes a virtual IP
     index: int
     switched: bool = False
     alias: bool = field(default=False, compare=False)
@@ -90,7 +90,7 @@ class SharedAddress:
 
 @dataclass(frozen=True)
 class KernelRefusal:
-    """Why the kernel does not take an address, and how many times in a row it has said so."""
+    """The kernel's reason for rejecting an address, and the number of consecutive rejections."""
 
     why: str
     times: int = 1
@@ -112,10 +112,10 @@ class SharedRoute:
 
 
 def placed(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
-    """Return the address as it goes on the port, or on the virtual MAC's device of the port.
+    """Return the address as it is configured on the port, or on the port's macvlan.
 
-    Where the port has an own address in the same subnet the shared one is a /32 (/128): the subnet's route is
-    there already and does not hang on the lease. Link-local addresses are each device's own affair.
+    If the port has its own address in the subnet, the shared one is a /32 (/128): the connected route already exists
+    and does not depend on the lease. Link-local subnets are per device.
     """
     beside = device if device is not None and address.is_link_local else port
     has_own = address.network in beside.own_networks
@@ -139,13 +139,13 @@ class AddressLease:
         routes: Sequence[SharedRoute] = (),
     ) -> None:
         self._requests = requests
-        #: The few come first: they answer before the aliases do.
+        #: Virtual IPs come first, so that they answer before the aliases.
         self.addresses = sorted(addresses, key=lambda address: address.alias)
         self.routes = list(routes)
         self.keys = frozenset(address.key for address in self.addresses)
-        #: The addresses that the kernel did not take when that was last tried.
+        #: Addresses that the kernel rejected in the last attempt.
         self.refused: dict[Key, KernelRefusal] = {}
-        #: Why the kernel did not take a route when that was last tried; "" if it took all.
+        #: The route error of the last attempt, or "".
         self.route_problem = ""
         self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
         adding, deleting = _Messages(lease_s, RTM_NEWADDR), _Messages(lease_s, RTM_DELADDR)
@@ -155,7 +155,7 @@ class AddressLease:
         self._first = [address.key for address in self.addresses if not address.alias]
         self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
         self._routes = [_route(route, lease_s, RTM_NEWROUTE) for route in self.routes]
-        # Backwards: the kernel would else put each next address in the place of the first one of its network.
+        # In reverse order, or the kernel would promote each secondary address in turn.
         self._release = [deleting.of(address) for address in reversed(self.addresses)]
         self._release += [switch_message(index, up=False) for index in self._switched]
         self._no_routes = [_route(route, lease_s, RTM_DELROUTE) for route in self.routes]
@@ -172,7 +172,7 @@ class AddressLease:
         self._turn = 0
 
     def hold(self) -> None:
-        """Add or renew all addresses with a full lease; those that the kernel refuses do not keep the rest off.
+        """Add or renew all addresses with a full lease. A rejected address does not block the others.
 
         :raises NetworkError: the kernel refused every one.
         """
@@ -180,7 +180,7 @@ class AddressLease:
         self._held = True
 
     def renew(self) -> None:
-        """Renew what is held: the aliases in turns, the others each time. What has vanished meanwhile comes back.
+        """Renew the virtual IPs and one group of aliases, restoring any that have disappeared.
 
         :raises NetworkError: the kernel refused every one.
         """
@@ -191,14 +191,14 @@ class AddressLease:
         self._send(self._first + self._turns[self._turn])
 
     def hold_for(self, lease_s: int) -> None:
-        """Add or renew all addresses once, with another lease than the usual one, whole s.
+        """Add or renew all addresses once with a different lifetime.
 
         :raises NetworkError: the kernel refused every one.
         """
         AddressLease(self._requests, self.addresses, lease_s, self.routes).hold()
 
     def release(self) -> None:
-        """Delete all addresses and routes; those that are not there are no failure.
+        """Delete all addresses and routes, ignoring missing ones.
 
         :raises NetworkError: the kernel refused.
         """
@@ -208,7 +208,7 @@ class AddressLease:
         self._requests.transact(self._release, _ABSENT)
 
     def remove(self, copies: Sequence[KernelAddress]) -> None:
-        """Delete addresses as the kernel has listed them, and no other ones with them.
+        """Delete addresses that the kernel has listed, keeping their secondaries.
 
         :raises NetworkError: the kernel refused.
         """
@@ -220,21 +220,21 @@ class AddressLease:
         self._requests.transact(batch[::-1], _ABSENT)
 
     def _send(self, keys: list[Key]) -> None:
-        # A device that is down takes addresses, and does not answer for them.
+        # A device that is down accepts addresses but does not answer for them.
         down = {self._switched[place]: number for place, number in self._requests.attempt(self._switches).items()}
         fallbacks = [self._fallbacks[key] for key in keys if key in self._fallbacks]
         answers = self._requests.attempt([self._adding[key] for key in keys] + fallbacks)
         refusals = {key: down.get(key[0]) or answers.get(place, 0) for place, key in enumerate(keys)}
         for key, number in refusals.items():
             before = self.refused.pop(key, None)
-            if number not in (0, errno.ENODEV):  # a port that is gone is known as such
+            if number not in (0, errno.ENODEV):  # a missing port is reported separately
                 self.refused[key] = KernelRefusal(os.strerror(number), before.times + 1 if before else 1)
         if refusals and all(refusals.values()):
             raise NetworkError(
                 f"The kernel refused every address: {os.strerror(max(refusals.values()))}",
                 "Check that the agent has CAP_NET_ADMIN and that the ports exist.",
             )
-        try:  # a route must not keep an address off
+        try:  # a rejected route must not fail the addresses
             refused = self._requests.transact(self._routes, _NO_ROUTE)
             self.route_problem = f"{refused} of {len(self._routes)} have no way to their router" if refused else ""
         except NetworkError as error:
@@ -242,15 +242,14 @@ class AddressLease:
 
 
 class _Messages:
-    """Makes messages about addresses. Those of one device differ in the address only: pyroute2, which takes 0.3 ms
-    for each, is asked for the first one."""
+    """Builds address messages from one template per device, because pyroute2 takes 0.3 ms for each message."""
 
     def __init__(self, lease_s: int, kind: int) -> None:
         self._lease_s, self._kind = lease_s, kind
         self._known: dict[tuple[int, int, int], bytearray] = {}
 
     def of(self, address: SharedAddress, peer: str = "") -> bytearray:
-        """Return a message of its own for an address, which may have a point-to-point peer."""
+        """Return a new message for an address, optionally with a point-to-point peer."""
         interface = address.interface
         key = (interface.version, interface.network.prefixlen, address.index)
         if key not in self._known:
@@ -269,7 +268,7 @@ def _message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
     message["prefixlen"] = interface.network.prefixlen
     message["index"] = address.index
     text = str(interface.ip)
-    # A deprecated IPv6 address is never chosen as a source: what the gateway sends itself leaves from its own.
+    # A deprecated IPv6 address is not chosen as a source, so local traffic uses the gateway's own address.
     preferred = lease_s if interface.version == 4 else 0
     message["attrs"] = [("IFA_LOCAL", text), ("IFA_ADDRESS", text)]
     if kind == RTM_NEWADDR:

@@ -1,4 +1,4 @@
-"""Socket filters in classic BPF: what a filter drops wakes nobody."""
+"""Classic BPF socket filters. A dropped packet does not wake the process."""
 
 from __future__ import annotations
 

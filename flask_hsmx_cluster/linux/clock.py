@@ -1,4 +1,4 @@
-"""The one clock by which the agent measures: boot time, which no wall-clock step moves and which counts suspends."""
+"""The agent's clock: boot time, which ignores wall-clock steps and includes suspends."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ def machine_boot_id() -> str:
 
 @dataclass(frozen=True)
 class Moment:
-    """A moment that is still known after this process has ended.
+    """A point in time that stays meaningful after a restart.
 
-    :param boot_id: of the machine's boot in which it was noted.
-    :param boot_s: boot time, s; it counts as long as the machine runs.
-    :param wall: the same by the wall clock, ISO 8601: only that can tell after another boot.
+    :param boot_id: the boot in which it was recorded.
+    :param boot_s: boot time, valid during that boot.
+    :param wall: wall-clock time (ISO 8601), used after a reboot.
     """
 
     boot_id: str
@@ -33,14 +33,14 @@ class Moment:
 
     @classmethod
     def after(cls, seconds: float = 0.0) -> Moment:
-        """Return the moment that comes so many seconds from now."""
+        """Return the moment ``seconds`` from now."""
         wall = datetime.now(UTC) + timedelta(seconds=seconds)
         return cls(machine_boot_id(), boot_time_s() + seconds, wall.isoformat(timespec="seconds"))
 
     def left_s(self) -> float:
-        """Return how long it is until then, s; less than 0 if it has passed.
+        """Return the remaining time; negative if the moment has passed.
 
-        :raises ValueError: its wall time is none.
+        :raises ValueError: ``wall`` is invalid.
         """
         if self.boot_id == machine_boot_id():
             return self.boot_s - boot_time_s()

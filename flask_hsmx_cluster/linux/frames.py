@@ -21,20 +21,20 @@ from .. import logs
 from .. import worker as worker_module
 from ..errors import NetworkError
 
-#: scapy's process ends so long after it was last asked, s: who forms a cluster asks several times in a row. Building
-#: takes 0.5 s at most, nearly all of it for the import; on a starved machine it has to be done by then, too.
+#: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
+#: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
 ENDS_AFTER_S = 30.0
-#: Where an ARP frame has its sender's and its target's IPv4 address, bytes.
+#: Offsets of the sender's and the target's IPv4 address in an ARP frame.
 _SENDER_AT, _TARGET_AT = 28, 38
 
 
 @dataclass(frozen=True)
 class FrameRequest:
-    """Asks for the frames of one shared address.
+    """A request for the frames of one shared address.
 
     :param mac: the MAC that carries the address (``aa:bb:...``): the port's, or a virtual one.
-    :param router: neighbour advertisements say that this is a router.
-    :param asker: the port's own MAC, from which probes go; empty where it is the same.
+    :param router: set the router flag in neighbour advertisements.
+    :param asker: the port's own MAC, the source of probes; empty if equal to ``mac``.
     """
 
     address: str
@@ -56,11 +56,11 @@ class Frames:
 
 
 def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
-    """Return the frames for each request, in order. May take 0.5 s: never call it when it matters.
+    """Return the frames for each request, in order. May take 0.5 s: never call it during a failover.
 
     :raises NetworkError: scapy could not build them.
     """
-    wanted = json.dumps([[one.address, one.mac, one.router, one.asker or one.mac] for one in requests])
+    wanted = json.dumps([[item.address, item.mac, item.router, item.asker or item.mac] for item in requests])
     try:
         built = json.loads(_SCAPY.ask(wanted) or '"its process was killed"')
     except OSError as error:
@@ -71,7 +71,7 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
 
 
 class _Scapy:
-    """The process that has scapy. It answers each line with a line, and ends with this one."""
+    """The scapy subprocess. It answers each line with a line and exits with its parent."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
@@ -79,7 +79,7 @@ class _Scapy:
         self._end: threading.Timer | None = None
 
     def ask(self, line: str) -> str:
-        """Return its answer; empty if it was killed while it worked.
+        """Return the reply; empty if the subprocess was killed.
 
         :raises OSError: it cannot be started.
         """
@@ -99,7 +99,7 @@ class _Scapy:
         self._end.daemon = True
         self._end.start()
         answer = ""
-        with suppress(OSError, ValueError):  # it has ended, or just ends
+        with suppress(OSError, ValueError):  # it has exited or is exiting
             print(line, file=process.stdin, flush=True)
             answer = process.stdout.readline() if process.stdout else ""
         if answer.endswith("\n"):
@@ -121,8 +121,7 @@ _SCAPY = _Scapy()
 
 
 def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
-    """Return the frames of an IPv4 address. Those of one port differ in it only: with scapy each takes 0.5 ms, and
-    there may be thousands."""
+    """Return the frames of an IPv4 address from a template: scapy takes 0.5 ms each, and there may be thousands."""
     packed = ip_address(address).packed
     announcements = [bytearray(frame) for frame in _arp(mac, asker)]
     for frame in announcements[:-1]:
@@ -134,7 +133,7 @@ def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
 
 @cache
 def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
-    """Return both announcements and the probe of 0.0.0.0, which is to be replaced."""
+    """Return templates of both announcements and the probe, with 0.0.0.0 as the placeholder."""
     from scapy.layers.l2 import ARP, Ether
 
     nobody, everybody, address = "00:00:00:00:00:00", "ff:ff:ff:ff:ff:ff", "0.0.0.0"
@@ -170,10 +169,10 @@ def _ipv6(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
 
 def main() -> None:
     logs.set_up()
-    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # it warns of routes, and only builds bytes here
+    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # its warnings about routes are irrelevant here
     for line in sys.stdin:
         try:
-            built: list[list[str]] | str = [[frame.hex() for frame in _build(*one)] for one in json.loads(line)]
+            built: list[list[str]] | str = [[frame.hex() for frame in _build(*request)] for request in json.loads(line)]
         except Exception as error:
             built = f"{type(error).__name__}: {error}"
         print(json.dumps(built), flush=True)

@@ -23,11 +23,11 @@ _PACKAGE = "pyroute2"
 _HEADER = struct.Struct("=IHHII")
 _ERROR = struct.Struct("=i")
 _SEQUENCE = struct.Struct("=I")
-#: Larger than any answer; still below the size from which malloc asks the kernel for pages each time.
+#: Larger than any reply, but below malloc's mmap threshold.
 _RECEIVE = 1 << 16
 #: Multicast groups: links, IPv4 addresses, IPv6 addresses.
 _GROUPS = 0x1 | 0x10 | 0x100
-#: Messages sent in one go: their answers must find room in the socket before one of them is read.
+#: Messages per send. All their replies must fit into the socket's buffer.
 _CHUNK = 128
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
 _SO_DETACH_FILTER = 27
@@ -44,12 +44,9 @@ _IFA_F_PERMANENT = 0x80
 _FOREVER = 0xFFFFFFFF
 
 
-# pyroute2's netlink messages, without the rest of it.
-# ``import pyroute2`` loads all its databases, IPVS, conntrack and asyncio: 22 MB (measured with 0.9), of an agent that
-# may have 70. Its message classes alone are 4 MB, so the package's start is passed over while they are imported.
-
 
 def _import_messages() -> tuple[Any, ...]:
+    """Import pyroute2's message classes (4 MB) without its ``__init__`` (22 MB with 0.9, of the agent's 70)."""
     spec = importlib.util.find_spec(_PACKAGE)
     if _PACKAGE not in sys.modules and spec is not None and spec.submodule_search_locations:
         bare = types.ModuleType(_PACKAGE)
@@ -59,7 +56,7 @@ def _import_messages() -> tuple[Any, ...]:
         try:
             return _classes()
         finally:
-            # Whoever imports pyroute2 later in this process gets the whole of it.
+            # A later ``import pyroute2`` gets the complete package.
             del sys.modules[_PACKAGE]
     return _classes()
 
@@ -72,10 +69,9 @@ def _classes() -> tuple[Any, ...]:
     return ifaddrmsg, ifinfmsg, rtmsg
 
 
-#: The classes of an address, of a link and of a route message.
 AddressMessage, LinkMessage, RouteMessage = _import_messages()
 
-# Of linux/netlink.h and linux/rtnetlink.h.
+# From linux/netlink.h and linux/rtnetlink.h.
 NLM_F_REQUEST, NLM_F_ACK, NLM_F_DUMP = 0x1, 0x4, 0x300
 NLM_F_REPLACE, NLM_F_EXCL, NLM_F_CREATE = 0x100, 0x200, 0x400
 NLMSG_ERROR, NLMSG_DONE = 2, 3
@@ -87,9 +83,9 @@ RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE = 24, 25, 26
 class KernelAddress(NamedTuple):
     """An address in the kernel.
 
-    :param device: number of the device that carries it.
-    :param valid_s: remaining lifetime, s; None for ever.
-    :param peer: the other end, if it is a point-to-point address.
+    :param device: interface index.
+    :param valid_s: remaining lifetime; None if permanent.
+    :param peer: the remote end of a point-to-point address.
     """
 
     device: int
@@ -103,11 +99,11 @@ class KernelAddress(NamedTuple):
 
 
 class KernelRoute(NamedTuple):
-    """The way to an address.
+    """The result of a route lookup.
 
-    :param device: number of the device by which packets leave; 0 if they are discarded.
-    :param local: the address is this machine's.
-    :param via: the router, packed; b"" if there is none.
+    :param device: index of the outgoing interface; 0 if packets are discarded.
+    :param local: the address belongs to this machine.
+    :param via: the packed next hop, or b"".
     """
 
     device: int
@@ -116,12 +112,12 @@ class KernelRoute(NamedTuple):
 
 
 class KernelLink(NamedTuple):
-    """A port in the kernel.
+    """A network interface in the kernel.
 
-    :param device: its number.
+    :param device: interface index.
     :param mac: b"" if it has none.
-    :param carrier: up, and something is plugged in.
-    :param part_of: the kind of device that takes its frames, such as "bridge" or "bond"; "" if none does.
+    :param carrier: it is up and has a link.
+    :param part_of: the kind of its master device, such as "bridge" or "bond", or "".
     """
 
     device: int
@@ -152,7 +148,7 @@ def messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
 
 
 class RequestSocket:
-    """Sends requests and waits for the kernel's answer. To be used by one thread."""
+    """Sends requests and waits for the kernel's reply. Not thread-safe."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
@@ -165,10 +161,10 @@ class RequestSocket:
         self._socket.close()
 
     def transact(self, batch: Sequence[bytearray], tolerate: frozenset[int] = frozenset()) -> int:
-        """Send prebuilt messages in one batch and wait until the kernel has carried all of them out.
+        """Send prebuilt messages in one batch and wait until the kernel has processed them.
 
-        :param tolerate: errno values that are no failure (deleting what is not there).
-        :return: how many messages were refused with one of these.
+        :param tolerate: errno values to ignore.
+        :return: the number of ignored errors.
         :raises NetworkError: the kernel refused a message, or did not answer within 2 s.
         """
         refusals = self.attempt(batch)
@@ -180,9 +176,9 @@ class RequestSocket:
         return len(refusals)
 
     def attempt(self, batch: Sequence[bytearray]) -> dict[int, int]:
-        """Send prebuilt messages in one batch, and return the errno of each that the kernel refused, by its place.
+        """Send prebuilt messages in one batch; return the errno of each rejected message by its position.
 
-        Of each hundred only the last is acknowledged: an error is told without being asked for.
+        Only the last message of a chunk requests an acknowledgement, since errors are always reported.
 
         :raises NetworkError: the kernel did not answer within 2 s.
         """
@@ -196,7 +192,6 @@ class RequestSocket:
             raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
 
     def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
-        """Carry out a few messages and return the errno of each that failed, by its place."""
         if self._sequence > 0x7FFFFFFF - len(chunk):
             self._sequence = 0
         first = self._sequence + 1
@@ -248,7 +243,7 @@ class RequestSocket:
         return self.dump(LinkMessage(), RTM_GETLINK)
 
     def carriers(self) -> dict[str, KernelLink]:
-        """Return all ports by name, without what takes pyroute2 its time."""
+        """Return all ports by name, bypassing pyroute2's slow parser."""
         found = (kernel_link(body) for body in self._bodies(LinkMessage(), RTM_GETLINK))
         return {link.name: link for link in found if link}
 
@@ -258,7 +253,7 @@ class RequestSocket:
         return [address for address in found if address]
 
     def route_to(self, address: bytes) -> KernelRoute:
-        """Return the way that the kernel's rules and routes choose for a packed address.
+        """Look up the route to a packed address, including policy rules.
 
         :raises NetworkError: the kernel did not answer.
         """
@@ -282,46 +277,46 @@ class RequestSocket:
 
 
 def carrier_of(flags: int) -> bool:
-    """Return whether interface flags say: up, with a carrier."""
+    """Return whether the interface is up and has a carrier."""
     return bool(flags & _IFF_UP and flags & _IFF_LOWER_UP)
 
 
 def kernel_link(body: memoryview) -> KernelLink | None:
-    """Return the port that a message tells of; None if it is a bridge's, which tells of its ports, not of carriers."""
+    """Parse a link message. Return None for a bridge's messages, which report membership instead of carrier."""
     family, _type, index, flags, _change = _LINK.unpack_from(body)
     if family != socket.AF_UNSPEC:
         return None
-    told = attributes(body[_LINK.size :])
-    name = told.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
-    info = attributes(memoryview(told.get(_IFLA_LINKINFO, b"")))
+    attrs = attributes(body[_LINK.size :])
+    name = attrs.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
+    info = attributes(memoryview(attrs.get(_IFLA_LINKINFO, b"")))
     master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
     part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
-    return KernelLink(index, name, told.get(_IFLA_ADDRESS, b""), carrier_of(flags), part_of)
+    return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), carrier_of(flags), part_of)
 
 
 def _kernel_route(body: memoryview) -> KernelRoute:
     _family, _prefixlen, kind = _ROUTE.unpack_from(body)
-    told = attributes(body[_ROUTE.size :])
-    device = int.from_bytes(told.get(_RTA_OIF, b""), sys.byteorder)
-    return KernelRoute(device, kind == _RTN_LOCAL, told.get(_RTA_GATEWAY, b""))
+    attrs = attributes(body[_ROUTE.size :])
+    device = int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder)
+    return KernelRoute(device, kind == _RTN_LOCAL, attrs.get(_RTA_GATEWAY, b""))
 
 
 def kernel_address(body: memoryview) -> KernelAddress | None:
-    """Return the address that a message tells of; None if it is malformed."""
+    """Parse an address message; None if it is malformed."""
     family, prefixlen, _flags, _scope, index = _ADDRESS.unpack_from(body)
-    told = attributes(body[_ADDRESS.size :])
+    attrs = attributes(body[_ADDRESS.size :])
     try:
-        local = told.get(_IFA_LOCAL) or told[_IFA_ADDRESS]
+        local = attrs.get(_IFA_LOCAL) or attrs[_IFA_ADDRESS]
         text = socket.inet_ntop(family, local)
-        peer = "" if told.get(_IFA_ADDRESS, local) == local else socket.inet_ntop(family, told[_IFA_ADDRESS])
+        peer = "" if attrs.get(_IFA_ADDRESS, local) == local else socket.inet_ntop(family, attrs[_IFA_ADDRESS])
     except (KeyError, ValueError, OSError):
         return None
-    _preferred, valid = _LIFETIMES.unpack_from(told.get(_IFA_CACHEINFO, b"\xff" * 8))
+    _preferred, valid = _LIFETIMES.unpack_from(attrs.get(_IFA_CACHEINFO, b"\xff" * 8))
     return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)
 
 
 def attributes(body: memoryview) -> dict[int, bytes]:
-    """Return the attributes of a message, by number; nested ones as they are."""
+    """Return a message's attributes by type. Nested attributes stay unparsed."""
     found: dict[int, bytes] = {}
     offset = 0
     while offset + 4 <= len(body):
@@ -345,7 +340,7 @@ def _offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
 
 
 class MonitorSocket:
-    """Hears of carrier and address changes. Non-blocking; a lost event is reported as :attr:`overrun`."""
+    """Receives carrier and address changes without blocking. A lost event sets :attr:`overrun`."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
@@ -360,16 +355,16 @@ class MonitorSocket:
         self._socket.close()
 
     def hear_additions(self, on: bool) -> None:
-        """Hear of all added addresses, or of permanent ones only: the kernel tells each renewal like an addition."""
+        """Receive all added addresses, or only permanent ones: the kernel reports each renewal as an addition."""
         if on:
-            # The kernel has no program to detach where none was attached: that is no failure.
+            # Detaching fails harmlessly if no filter is attached.
             with contextlib.suppress(OSError):
                 self._socket.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
             return
-        kind = int.from_bytes(struct.pack("=H", RTM_NEWADDR), "big")  # the filter's machine is a big-endian one
+        kind = int.from_bytes(struct.pack("=H", RTM_NEWADDR), "big")  # BPF loads are big-endian
         program = (
             (0x28, 0, 0, 4),  # load the message's type
-            (0x15, 0, 3, kind),  # no added address: accept
+            (0x15, 0, 3, kind),  # not RTM_NEWADDR: accept
             (0x30, 0, 0, _HEADER.size + 2),  # load its flags
             (0x45, 1, 0, _IFA_F_PERMANENT),  # accept
             (0x06, 0, 0, 0),  # drop
@@ -378,14 +373,14 @@ class MonitorSocket:
         attach_filter(self._socket, program)
 
     def receive(self) -> list[tuple[int, int, memoryview]]:
-        """Return the messages that have arrived, at most 64 datagrams a turn."""
+        """Return the pending messages of at most 64 datagrams."""
         found: list[tuple[int, int, memoryview]] = []
         for _ in range(64):
             try:
                 found.extend(messages(self._socket.recv(1 << 16)))
             except BlockingIOError:
                 break
-            except OSError:  # ENOBUFS: events were lost; the caller looks at everything again
+            except OSError:  # ENOBUFS: events were lost; the caller rereads the state
                 self.overrun = True
                 break
         return found

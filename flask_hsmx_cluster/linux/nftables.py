@@ -11,24 +11,24 @@ from typing import Any
 
 from ..errors import ClusterError
 
-#: What ``nft`` and ``ip`` may take, s. They take milliseconds.
+#: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
 _TIMEOUT_S = 5.0
-#: Debian's packages of programs that have another name.
+#: The Debian package of each program.
 _PACKAGES = {"nft": "nftables", "ip": "iproute2"}
-#: Lifetime of an address that is no lease.
+#: Lifetime of a permanent address.
 _FOREVER = 2**32 - 1
 _PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 Address = IPv4Address | IPv6Address
 
 
 class ToolFailed(ClusterError):
-    """A program that is needed is not there, or refused."""
+    """A required program is missing or has failed."""
 
     code = "tool"
 
 
 def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
-    """Run a program to its end and return what it printed.
+    """Run a program and return its output.
 
     :raises ToolFailed: it is not installed, refused, or took too long.
     """
@@ -49,7 +49,7 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
 
 
 def replacement(name: str, body: str) -> str:
-    """Return what puts a table of the family ``inet`` in place of the one of that name, in one transaction.
+    """Return a script that replaces an ``inet`` table in one transaction.
 
     :param body: its chains; empty: the table is removed.
     """
@@ -59,24 +59,24 @@ def replacement(name: str, body: str) -> str:
 
 
 def replace_table(name: str, body: str) -> None:
-    """Put a table in place, or remove it (see :func:`replacement`).
+    """Replace or remove a table (see :func:`replacement`).
 
-    :raises ToolFailed: the kernel refused; then all is as before.
+    :raises ToolFailed: the kernel refused; nothing has changed.
     """
     run("nft", "-f", "-", stdin=replacement(name, body))
 
 
 def listed(name: str) -> str:
-    """Return a table of the family ``inet`` as the kernel has it; empty if it is not there.
+    """Return the listing of an ``inet`` table; empty if it does not exist.
 
-    :raises ToolFailed: it is not known.
+    :raises ToolFailed: it cannot be read.
     """
     tables = run("nft", "list", "tables", "inet").split("\n")
     return run("nft", "list", "table", "inet", name) if f"table inet {name}" in tables else ""
 
 
 def ruleset() -> Any:
-    """Return all tables of the kernel as ``nft -j`` tells them.
+    """Return the parsed output of ``nft -j list ruleset``.
 
     :raises ToolFailed: they cannot be read.
     """
@@ -87,12 +87,12 @@ def ruleset() -> Any:
 
 
 def checked_address(text: object) -> Address:
-    """Return an address, which as text can be nothing else.
+    """Parse an IP address, so that it is safe to write into a configuration.
 
-    :raises ToolFailed: it is none.
+    :raises ToolFailed: it is invalid.
     """
     try:
-        if not isinstance(text, str) or "%" in text:  # a zone may hold anything
+        if not isinstance(text, str) or "%" in text:  # a zone id may contain any text
             raise ValueError
         return ip_address(text)
     except ValueError:
@@ -100,9 +100,9 @@ def checked_address(text: object) -> Address:
 
 
 def checked_port(name: object) -> str:
-    """Return a network port's name that is safe in any configuration.
+    """Validate an interface name, so that it is safe to write into a configuration.
 
-    :raises ToolFailed: it is none.
+    :raises ToolFailed: it is invalid.
     """
     if not isinstance(name, str) or not _PORT.fullmatch(name):
         raise ToolFailed(
@@ -113,10 +113,10 @@ def checked_port(name: object) -> str:
 
 
 def own_addresses() -> list[Address]:
-    """Return this machine's addresses that are no leases, hence its own."""
+    """Return this machine's permanent addresses, which excludes the shared ones."""
     said = run("ip", "-json", "address", "show") or "[]"
     try:
-        ports = json.loads(said, strict=False)  # a port's name may have any signs in it
+        ports = json.loads(said, strict=False)  # interface names may contain control characters
         return [
             ip_address(found["local"])
             for port in ports
@@ -128,7 +128,7 @@ def own_addresses() -> list[Address]:
 
 
 def matching(keyword: str, addresses: list[Address]) -> list[str]:
-    """Return matches, one for each family, of a header field (``saddr`` or ``daddr``) with a list of addresses."""
+    """Return one ``saddr`` or ``daddr`` match for each address family."""
     families = {"ip": IPv4Address, "ip6": IPv6Address}
-    found = {family: [str(each) for each in addresses if isinstance(each, kind)] for family, kind in families.items()}
+    found = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}
     return [f"{family} {keyword} {{ {', '.join(sorted(set(some)))} }}" for family, some in found.items() if some]

@@ -1,4 +1,4 @@
-"""One packet socket per virtual-IP port: hears ARP, neighbour discovery and Ethernet heartbeats, sends frames."""
+"""One packet socket per virtual-IP port, for ARP, neighbour discovery and Ethernet heartbeats."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _PACKET_ADD_MEMBERSHIP = 1
 _PACKET_IGNORE_OUTGOING = 23
 _PACKET_MR_MULTICAST = 0
 _SKF_AD_VLAN_TAG, _SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF02C, 0xFFFFF030
-#: Frames taken from a port in one turn of the loop; a flood must not starve the renewal.
+#: Frames read from a port per loop iteration. A flood must not starve the lease renewal.
 FRAMES_PER_TURN = 64
 
-#: Classic BPF (code, jump if true, jump if false, operand): ARP, Ethernet heartbeats, neighbour solicitations and
-#: advertisements come up; nothing else does. The kernel also offers the frames of every VLAN on the cable, with their
-#: 802.1Q or 802.1ad tag stripped. They say nothing about this port's network.
+#: Classic BPF that accepts only ARP, Ethernet heartbeats, neighbour solicitations and advertisements. The kernel also
+#: delivers the frames of every VLAN on the cable, with their 802.1Q or 802.1ad tag stripped. These belong to other
+#: networks and are dropped.
 _FILTER = (
     (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),  # first: on a VLAN's own port, older kernels leave the tag's value behind
     (0x15, 2, 0, 0),  # untagged: go on with the EtherType
@@ -77,7 +77,7 @@ Frame = AddressClaim | OtherFrame | HeartbeatFrame
 
 
 class FrameSender:
-    """Sends frames on any port, and hears nothing.
+    """A send-only socket for all ports.
 
     :raises NetworkError: CAP_NET_RAW is missing.
     """
@@ -92,7 +92,7 @@ class FrameSender:
         self._socket.close()
 
     def send(self, port: str, frame: bytes) -> bool:
-        """Send a complete frame; False if the port's queue is full. A port that is gone or down takes everything."""
+        """Send a frame; False if the queue is full. A port that is missing or down counts as success."""
         try:
             self._socket.sendto(frame, (port, 0))
         except OSError as error:
@@ -136,7 +136,7 @@ class PortSocket:
         self._socket.close()
 
     def send(self, frame: bytes) -> bool:
-        """Send a complete frame; False if the port does not take it now (down, or its queue is full)."""
+        """Send a frame; False if the port is down or its queue is full."""
         try:
             self._socket.send(frame)
         except OSError:
@@ -158,14 +158,14 @@ class PortSocket:
             except OSError:
                 break
             frame = parse(data)
-            # A copied machine may have our own MAC too: its heartbeats are told from ours by what is signed.
+            # A clone may share our MAC. Only the signed payload distinguishes its heartbeats from ours.
             if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
                 found.append(frame)
         return found
 
 
 def parse(data: bytes) -> Frame | None:
-    """Return what a frame says, or None if it is malformed or nothing of ours."""
+    """Parse a frame; None if it is malformed or irrelevant."""
     source, ethertype = data[6:12], data[12:14]
     if ethertype == _ETH_HEARTBEAT and len(data) >= 16:
         length = int.from_bytes(data[14:16], "big")
@@ -176,7 +176,7 @@ def parse(data: bytes) -> Frame | None:
             return OtherFrame(source)
         return AddressClaim(source, socket.inet_ntoa(sender_ip))
     if ethertype == _ETH_IPV6 and len(data) >= 78 and data[20] == 58:
-        if data[54] == 136 and data[21] == 255:  # else a router has forwarded it: not its sender's MAC (RFC 4861)
+        if data[54] == 136 and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
             return AddressClaim(source, str(IPv6Address(data[62:78])))
         return OtherFrame(source)
     return None

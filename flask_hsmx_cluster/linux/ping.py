@@ -1,6 +1,6 @@
-"""Asks an address for an answer as a guest does: by a ping, or by the first packet of a connection to the portal.
+"""Probes an address as a guest would: with a ping, or a TCP SYN to the portal.
 
-Questions and answers pass by this machine's routes and packet rules. So silence is the fault of who was asked.
+Probes and replies bypass the local routes and firewall, so a missing reply is the target's fault.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from .bpf import attach_filter
 _ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
 _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
 _PORTAL_PORT = 80
-#: Above the ports that Linux hands out.
+#: Above Linux's ephemeral port range.
 _SOURCE_PORT = 61999
-#: Where an answer has the token: an echo's id and number, or what TCP acknowledges; after an IPv4 or IPv6 header.
+#: Offsets of the token in an IPv4 or IPv6 reply: the echo's id and sequence, or TCP's acknowledgement number.
 _TOKEN_AT = (24, 28, 44, 48)
 _MAX_ANSWERS = 512
 
 
 @dataclass(frozen=True)
 class Question:
-    """Who asks whom on which port. Addresses and MACs are packed."""
+    """The port, source and target of a probe. Addresses and MACs are packed."""
 
     port: str
     source: bytes
@@ -36,7 +36,7 @@ class Question:
 
 
 class EchoSocket:
-    """One packet socket for all ports. Only answers to its own questions come up.
+    """One packet socket for all ports. It only receives replies to its own probes.
 
     :raises OSError: CAP_NET_RAW is missing.
     """
@@ -49,15 +49,15 @@ class EchoSocket:
         program = [line for at in _TOKEN_AT for line in ((0x20, 0, 0, at), (0x15, 0, 1, self._token), (0x06, 0, 0, 64))]
         program.append((0x06, 0, 0, 0))
         attach_filter(self._socket, program)
-        self.answers()  # what has come before the filter
+        self.answers()  # discard packets that arrived before the filter
 
     def close(self) -> None:
         self._socket.close()
 
     def ask(self, question: Question, insist: bool) -> bool:
-        """Send a ping; False if the port does not take it.
+        """Send a ping; False if sending fails.
 
-        :param insist: tell our MAC first, and try the portal, too: a firewall may drop pings.
+        :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
         """
         try:
             for ethertype, packet in _packets(question, self._token, insist):

@@ -1,4 +1,4 @@
-"""The machine's network ports and their addresses, as the kernel has them."""
+"""The machine's network interfaces, their addresses and their sysctls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _IFF_LOOPBACK = 0x8
 
 @dataclass(frozen=True)
 class HeldAddress:
-    """An address in the kernel; ``valid_s`` is its remaining lifetime in s, None for ever."""
+    """An address in the kernel. ``valid_s`` is its remaining lifetime; None if permanent."""
 
     interface: Interface
     valid_s: int | None
@@ -25,10 +25,7 @@ class HeldAddress:
 
 @dataclass(frozen=True)
 class Port:
-    """A network port.
-
-    :param carrier: up, and something is plugged in.
-    """
+    """A network interface. ``carrier`` means that it is up and has a link."""
 
     name: str
     index: int
@@ -40,13 +37,13 @@ class Port:
 
     @cached_property
     def own_networks(self) -> frozenset[IPv4Network | IPv6Network]:
-        """The networks of its addresses that are nobody's lease."""
+        """The networks of its permanent addresses."""
         return frozenset(held.interface.network for held in self.addresses if held.valid_s is None)
 
     def as_dict(self, shared: frozenset[str] = frozenset()) -> dict[str, Any]:
-        """Return the form of the control verb ``ports``; ``shared`` addresses are left out.
+        """Serialise for the control verb ``ports``, omitting ``shared`` addresses.
 
-        Those of ``addresses`` that are in ``leased``, too, come from DHCP or from a router and may end.
+        ``leased`` lists the addresses that come from DHCP or SLAAC and may expire.
         """
         own = [
             str(held.interface)
@@ -96,16 +93,16 @@ def read_ports(requests: RequestSocket) -> list[Port]:
 
 
 def _fit_to_show(name: str | bytes) -> str:
-    """Return a port's name, for which Linux takes nearly any bytes. One that was changed is no name for settings."""
+    """Make an interface name printable; Linux allows almost any bytes. An altered name is invalid in settings."""
     text = name.decode(errors="replace") if isinstance(name, bytes) else name
     return "".join(sign if sign.isprintable() else "\N{REPLACEMENT CHARACTER}" for sign in text)
 
 
-#: Kernel settings of a port that carries a shared address, each with its reason.
+#: Sysctls of a port that carries a shared address.
 PORT_SYSCTLS = (
-    ("arp_ignore", "1"),  # an address on a carrier-less port must not answer through another port (rule 18)
+    ("arp_ignore", "1"),  # never answer for a port without carrier through another port (hard case ``kernel``)
     ("arp_announce", "2"),
-    ("promote_secondaries", "1"),  # else an expiring lease takes the port's own addresses with it (rule 9)
+    ("promote_secondaries", "1"),  # an expiring lease must not remove the port's own addresses (hard case ``expiry``)
 )
 
 
@@ -119,7 +116,7 @@ def prepare_port(name: str) -> None:
 
 
 def ignore_routers(name: str) -> None:
-    """Let a port learn nothing from router advertisements: they are our own, or the other gateway's.
+    """Ignore router advertisements on a port: they come from this gateway or its peer.
 
     :raises NetworkError: the kernel refused.
     """
@@ -127,7 +124,7 @@ def ignore_routers(name: str) -> None:
 
 
 def write_sysctl(path: Path, value: str) -> None:
-    """Set a kernel setting below ``/proc/sys/net``, if it is another one now.
+    """Set a sysctl below ``/proc/sys/net`` unless it already has the value.
 
     :raises NetworkError: the kernel refused.
     """
@@ -143,7 +140,7 @@ def write_sysctl(path: Path, value: str) -> None:
 
 
 def forwards(name: str, version: int) -> bool | None:
-    """Return whether the port forwards IPv4, or IPv6. None: there is no port."""
+    """Return whether the port forwards this IP version; None if the port does not exist."""
     try:
         with open(f"/proc/sys/net/ipv{version}/conf/{name}/forwarding", "rb", buffering=0) as setting:
             return setting.read(1) != b"0"

@@ -20,7 +20,7 @@ _PREFIX = "vm-"
 
 
 def virtual_mac(cluster_id: str, port: str) -> str:
-    """Return the MAC, the same on both gateways: locally administered, from cluster and port."""
+    """Derive a port's locally administered MAC, which is the same on both gateways."""
     digest = hashlib.sha256(f"{cluster_id} {port}".encode()).digest()
     return bytes([0x02, *digest[:5]]).hex(":")
 
@@ -34,12 +34,12 @@ def device_name(port: str) -> str:
 
 
 def is_virtual(port: Port) -> bool:
-    """Return whether this is one of our own devices: nobody else's to choose."""
+    """Return whether this is one of our macvlans, which users cannot select."""
     return port.kind == "macvlan" and port.name.startswith(_PREFIX)
 
 
 def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
-    """Return the macvlan of a port; it is made, down, if it is not there or has another MAC.
+    """Return a port's macvlan. If it is missing or has another MAC, create it in the down state.
 
     :raises NetworkError: the kernel refused.
     """
@@ -71,18 +71,18 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
             f"The kernel did not make the virtual MAC's device on {parent.name}.", "Does this kernel have macvlan?"
         )
     prepare_port(name)
-    # What comes in here is answered through the port itself: strict reverse-path filtering would drop it.
+    # Replies leave through the parent port, so strict reverse-path filtering would drop incoming packets.
     write_sysctl(Path("ipv4/conf") / name / "rp_filter", "2")
-    # A link-local address of its own would speak with the shared MAC.
+    # An automatic link-local address would send from the shared MAC.
     if Path("/proc/sys/net/ipv6/conf", name).exists():
         write_sysctl(Path("ipv6/conf") / name / "addr_gen_mode", "1")
     return found
 
 
 def remove_device(requests: RequestSocket, device: Port) -> None:
-    """Remove a device that :func:`ensure_device` made; one that is gone already is no failure.
+    """Remove a device created by :func:`ensure_device`, if it still exists.
 
-    :raises NetworkError: the kernel refused, or the device is none of ours.
+    :raises NetworkError: the kernel refused, or the device is not ours.
     """
     if not is_virtual(device):
         raise NetworkError(f"{device.name} is no virtual MAC's device.")
