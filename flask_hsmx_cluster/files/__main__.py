@@ -1,4 +1,4 @@
-"""``python -m flask_hsmx_cluster.files``: the process of files."""
+"""Entry point of the file worker."""
 
 from .worker import main
 

@@ -1,4 +1,4 @@
-"""What a pass would do, from what rsync says beforehand; when an operator is asked first; and how far a pass is."""
+"""Parses rsync's dry runs and progress, and decides which deletions need an operator's approval."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import re
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 
-#: More deletions at once than this are not done before an operator has allowed them.
+#: Deleting more files than this needs approval.
 DELETIONS_MOST = 1000
-#: Nor more than this part of the files that are here.
+#: So does deleting more than this fraction of the local files.
 DELETIONS_PART = 0.2
-#: Deletions within this time count together, s; unless they are so few: one by one these are an everyday matter.
+#: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
 DELETIONS_WITHIN_S, EVERYDAY = 60.0, 10
-#: Room that is left on the disk, bytes.
+#: Disk space to keep free, bytes.
 ROOM_LEFT = 64 * 1024 * 1024
 _EXAMPLES = 5
 _DONE = re.compile(r"(recv|del\.) +([0-9]{1,19}) (.*)", re.DOTALL)
@@ -21,13 +21,12 @@ _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
 
 @dataclass(frozen=True)
 class DryRun:
-    """What a pass would do.
+    """The changes that a pass would make. Sizes are in bytes.
 
-    :param files: files to be copied; ``size``: their length, bytes.
-    :param deletions: files and directories that the other gateway does not have; ``deleted_files``: the files among
-        them; ``examples``: some of these.
-    :param replaced: length of the files here that would be replaced or deleted, bytes.
-    :param coming: the first of the files to be copied.
+    :param files: files to copy; ``size``: their total size.
+    :param deletions: files and directories to delete; ``deleted_files``: files only; ``examples``: a few of those.
+    :param replaced: size of the local files that would be replaced or deleted.
+    :param coming: the first few files to copy.
     """
 
     files: int = 0
@@ -40,10 +39,10 @@ class DryRun:
 
 
 def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0, new: Container[str] = ()) -> DryRun:
-    """Return what a dry run says. Names of directories end with a slash, and their length says nothing.
+    """Parse a dry run. Directory names end with a slash, and their size is ignored.
 
-    :param length: of the file here that has a name, bytes.
-    :param new: files that came a moment ago, such as those of a rotation; they do not count as ``deleted_files``.
+    :param length: returns the size of a local file.
+    :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
     """
     files = size = deletions = deleted_files = replaced = 0
     examples: list[str] = []
@@ -69,18 +68,17 @@ def planned(lines: Iterable[str], length: Callable[[str], int] = lambda _name: 0
 
 
 def without(copied: Container[str], lines: Iterable[str]) -> list[str]:
-    """Return the lines of a dry run, less those that would copy some files once more."""
-    return [one[0] for one in map(_DONE.fullmatch, lines) if one and (one[1] == "del." or one[3] not in copied)]
+    """Remove the lines of a dry run that would transfer a ``copied`` file again."""
+    return [item[0] for item in map(_DONE.fullmatch, lines) if item and (item[1] == "del." or item[3] not in copied)]
 
 
 def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
-    """Return whether an operator is to be asked before files are deleted.
+    """Return whether deleting files needs an operator's approval.
 
-    :param deletions: of files.
-    :param here: how many files this gateway has.
-    :param allowed: so many were allowed.
-    :param lately: so many were deleted a moment ago: whoever empties a directory does it file by file.
-    :param asked: the question is there already; only an answer ends it, or that the files are back.
+    :param here: number of local files.
+    :param allowed: deletions already approved.
+    :param lately: recent deletions. They count because a directory is emptied file by file.
+    :param asked: approval is already pending. It stays pending until it is given or the files reappear.
     """
     together = deletions + lately
     if together <= EVERYDAY:
@@ -91,14 +89,11 @@ def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, ask
 
 
 def has_room(size: int, free: int) -> bool:
-    """Return whether there is room for what is to be copied, bytes. A file that is replaced needs its room twice.
-
-    :param free: bytes that are free.
-    """
+    """Return whether ``size`` bytes fit into ``free`` bytes. Old and new versions of a file briefly coexist."""
     return size + ROOM_LEFT <= free
 
 
 def progress(line: str) -> tuple[int, int] | None:
-    """Return how many files and bytes have arrived, from a line of rsync's progress; None: it is another line."""
+    """Parse an rsync progress line into files and bytes received; None for other lines."""
     found = _PROGRESS.match(line)
     return (int(found[2]), int(found[1])) if found else None

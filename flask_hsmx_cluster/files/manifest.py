@@ -1,7 +1,7 @@
-"""What is in a tree: names and contents, and one digest of all of it, which is the same on both gateways or is not.
+"""The names and content hashes of a tree's files, and one digest to compare with the peer.
 
-Links and special files are not copied, and so do not count; neither does what is never sent. Nor do directories: one
-stays on the gateway where something of its own lies in it. Contents are read again only where a file has changed.
+Links, special files and excluded names are not copied and do not count. Directories do not count either: one that
+contains a local-only file cannot be deleted. Only changed files are hashed again.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from dataclasses import dataclass
 
 from .config import Tree, excluder
 
-#: A file that was changed within this time before it was read may change again without a trace in its times, ns.
+#: A file read this soon after a change may change again without new timestamps.
 _UNSURE_NS = 50_000_000
 _PIECE = 1024 * 1024
 _DIRECTORY = b"d"
 
-#: What tells that a file has changed: number, length, times.
+#: Inode, size, mtime and ctime.
 Stamp = tuple[int, int, int, int]
 
 
@@ -35,7 +35,7 @@ class _Entry:
 
 @dataclass(frozen=True)
 class Summary:
-    """What is told of a tree.
+    """The reported state of a tree.
 
     :param digest: hex; empty while the directory cannot be read.
     :param left_out: links, special files and files that are too large.
@@ -51,7 +51,7 @@ class Summary:
 
 
 class Manifest:
-    """Knows a tree. Not thread-safe."""
+    """The index of one tree. Not thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._root = os.fsencode(tree.path)
@@ -68,11 +68,11 @@ class Manifest:
         return self._excluded.fullmatch(name) is not None
 
     def read(self) -> None:
-        """Look at the whole tree."""
+        """Scan the whole tree."""
         former, self._entries = self._entries, {}
         self.left_out, self._unreadable, self.directories = set(), set(), {b""}
         waiting = [b""]
-        while waiting:  # however deep
+        while waiting:  # iterative, so depth is unlimited
             above = waiting.pop()
             for name, status in self._list(above):
                 path = above + b"/" + name if above else name
@@ -80,13 +80,13 @@ class Manifest:
                     waiting.append(path)
 
     def update(self, paths: set[bytes]) -> set[bytes]:
-        """Look at files again, and return those whose contents or existence changed."""
+        """Rescan files; return those whose content or existence changed."""
         changed = set()
         for path in paths:
             before = self._entries.pop(path, None)
             self.left_out.discard(path)
             self._unreadable.discard(path)
-            with contextlib.suppress(OSError):  # it has gone
+            with contextlib.suppress(OSError):  # deleted meanwhile
                 self._take(path, os.stat(self._full(path), follow_symlinks=False), None)
             after = self._entries.get(path)
             if (before and before.content) != (after and after.content):
@@ -94,10 +94,10 @@ class Manifest:
         return changed
 
     def complete(self, paths: set[bytes]) -> set[bytes]:
-        """Return those of new paths to which no write is to follow: further names of files, links, special files."""
+        """Return the new paths that expect no write: hard links, symlinks and special files."""
         found = set()
         for path in paths:
-            with contextlib.suppress(OSError):  # it has gone
+            with contextlib.suppress(OSError):  # deleted meanwhile
                 status = os.stat(self._full(path), follow_symlinks=False)
                 if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
                     found.add(path)
@@ -112,19 +112,19 @@ class Manifest:
         return list(self._entries)
 
     def size(self, path: bytes) -> int:
-        """Return how long a file was when it was read, bytes."""
+        """Return a file's size at the last scan, bytes."""
         return self._entries[path].size if path in self._entries else 0
 
     def is_stale(self, path: bytes) -> bool:
-        """Return whether a known file has another length or other times than when it was read."""
+        """Return whether a known file's stamp has changed since the last scan."""
         entry = self._entries.get(path)
         try:
             return bool(entry and entry.stamp and entry.stamp != _stamp(os.lstat(self._full(path))))
-        except OSError:  # the kernel reports that it has gone
+        except OSError:  # inotify reports deletions
             return False
 
     def summary(self) -> Summary:
-        """Return what is told of the tree as it was last looked at."""
+        """Summarise the last scan."""
         whole = hashlib.sha256()
         files = size = 0
         for path, entry in sorted(self._entries.items()):
@@ -141,10 +141,10 @@ class Manifest:
     def _list(self, directory: bytes) -> Iterator[tuple[bytes, os.stat_result]]:
         try:
             with os.scandir(self._full(directory)) as found:
-                for one in found:
-                    if not self.is_excluded(one.name):
+                for entry in found:
+                    if not self.is_excluded(entry.name):
                         try:
-                            yield one.name, one.stat(follow_symlinks=False)
+                            yield entry.name, entry.stat(follow_symlinks=False)
                         except FileNotFoundError:
                             continue
         except FileNotFoundError:
@@ -153,7 +153,7 @@ class Manifest:
             self._unreadable.add(directory or b".")
 
     def _take(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
-        """Take note of what is at a path, and return whether it is a directory."""
+        """Record a path; return whether it is a directory."""
         if stat.S_ISDIR(status.st_mode):
             self._entries[path] = _Entry(_DIRECTORY)
             self.directories.add(path)

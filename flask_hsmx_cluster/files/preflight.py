@@ -1,4 +1,4 @@
-"""What the copying of files needs of this gateway."""
+"""Preflight checks for file synchronisation."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .ssh import public_key
 
 
 def check_files(config: AgentConfig) -> Iterator[Finding]:
-    """Has this gateway what it needs to copy the declared files? Without it, all else works."""
+    """Check programs, ssh login and directories. No finding blocks: the cluster works without files."""
     if not config.files:
         return
     files = config.stated_files
@@ -33,7 +33,7 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
 
 
 def host_key(files: Files) -> str:
-    """Return the public key of this gateway's sshd; empty where it has none."""
+    """Return the local sshd's public host key, or ""."""
     try:
         return public_key(Path(files.ssh_host_key).read_text())
     except (OSError, ValueError, RequestRefused):
@@ -41,10 +41,7 @@ def host_key(files: Files) -> str:
 
 
 def login_problem(state_dir: str, key: str) -> str:
-    """Return why nobody could log in to this gateway as the agent's user; empty if nothing speaks against it.
-
-    :param key: public host key of its sshd; empty if it has none.
-    """
+    """Return why an ssh login as the agent's user would fail, or "". ``key`` comes from :func:`host_key`."""
     if not key:
         return "this gateway's sshd has no host key that can be read. Is openssh-server installed?"
     try:

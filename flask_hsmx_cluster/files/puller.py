@@ -1,4 +1,4 @@
-"""Pulls: of a tree one pass after the other, each over the first way to the other gateway that works."""
+"""Pulls files from the peer with rsync: one pass at a time per tree, over the first link that works."""
 
 from __future__ import annotations
 
@@ -26,38 +26,38 @@ from .rsync import Source, pull
 from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
-#: What rsync ends with: all is well; some could not be read, or has just gone; some was not deleted.
+#: rsync's exit codes.
 _WELL, _PARTLY, _GONE, _NOT_DELETED = 0, 23, 24, 25
-#: Neither the way there nor the other gateway is at fault: our own disk, or what we asked for.
+#: Exit codes for local errors (disk, arguments), which another link would not fix.
 _OWN_FAULT = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
-#: More changed paths than this are not remembered while they wait: the whole tree is looked at.
+#: With more queued paths than this, a full pass is run instead.
 PATHS_MOST = 2000
-#: So many trees are pulled at the same time, each over two connections at most. The other gateway lets 8 in.
+#: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
 PASSES_AT_ONCE = 4
-#: What rsync says of a file that was cut while it was read, and its summary. That write is told, too.
+#: rsync's errors for a file truncated during the transfer. They are harmless: the truncation triggers another pass.
 _CUT = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
 
 
 class NoWay(ClusterError):
-    """The other gateway could not be reached this way, or the connection was lost."""
+    """The peer is unreachable over this link, or the connection was lost."""
 
 
 class Stopped(ClusterError):
-    """The pass was ended: this gateway is not passive any more."""
+    """The pass was aborted because this gateway is no longer passive."""
 
 
 @dataclass
 class PullResult:
-    """How the last pass of a tree went.
+    """The result of a tree's last pass.
 
-    :param at: its end, boot time in s; ``seconds``: how long it took.
-    :param files: files that came; ``size``: their length, bytes; ``deleted``: files and directories.
-    :param whole: the whole tree was looked at.
-    :param error: why it failed; empty if it did not. ``remedy``: what to do.
-    :param partly: what could not be copied, in rsync's words.
-    :param asks: deletions that wait for an operator; ``of``: files here; ``examples``: some of them.
-    :param aside: the directory where what was replaced or deleted is kept; empty: nothing was.
+    :param at: boot time of its end; ``seconds``: its duration.
+    :param files: files received; ``size``: their bytes; ``deleted``: files and directories.
+    :param whole: it was a full pass.
+    :param error: and ``remedy``: empty on success.
+    :param partly: rsync's message about a partial transfer.
+    :param asks: deletions awaiting approval; ``of``: number of local files; ``examples``: a few of the deletions.
+    :param aside: the backup directory of replaced and deleted files, or "".
     """
 
     at: float = 0.0
@@ -76,7 +76,7 @@ class PullResult:
     host: str = ""
 
     def remember(self, former: PullResult | None) -> None:
-        """Take over from the pass before what this one has not looked at."""
+        """Carry over the previous pass's findings that this pass did not check."""
         if former is None:
             return
         if not self.whole:
@@ -88,7 +88,7 @@ class PullResult:
 
 @dataclass
 class PullProgress:
-    """How far a pass is. Of a whole pass all is known beforehand, of single files nothing is."""
+    """The progress of a pass. Totals are only known for a full pass."""
 
     tree: str
     files: int = 0
@@ -99,9 +99,9 @@ class PullProgress:
 
 
 class Puller:
-    """Brings this gateway's copies up to date while it is passive.
+    """Updates the local copies while this gateway is passive.
 
-    :param here: how many files there are in a tree now; waits until it was looked at.
+    :param here: returns the number of local files in a tree; blocks until its first scan.
     :param ended: called with a tree's name after each pass.
     """
 
@@ -112,33 +112,33 @@ class Puller:
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by tree and whether whole, the oldest first
+        self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
         self._repair: set[str] = set()
-        self._fresh: set[str] = set()  # trees of which all was not taken over yet since this gateway is passive
-        self._came: set[str] = set()  # those of them of which all has come, and deletions wait for an operator
+        self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
+        self._came: set[str] = set()  # fresh trees that only lack approval of their deletions
         self._allowed: dict[str, int] = {}
-        self._deleted: dict[str, list[tuple[float, int]]] = {}  # when how many were, of late
-        self._new: dict[str, dict[str, float]] = {}  # the last files that came under a new name, and when
+        self._deleted: dict[str, list[tuple[float, int]]] = {}  # time and count of recent deletions
+        self._new: dict[str, dict[str, float]] = {}  # recently created files, with their times
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
         self._under_way: dict[str, PullProgress] = {}
         self.results: dict[str, PullResult] = {}
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
-        """Take over what is declared, and the role. Whatever is under way ends when this gateway is not passive."""
+        """Set the trees and the role. Running passes are aborted unless this gateway is passive."""
         with self._lock:
             if passive and not self._passive:
                 self._fresh, self._came = {tree.name for tree in trees}, set()
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
-                    result.asks, result.error, result.remedy = 0, "", ""  # they were of another time
+                    result.asks, result.error, result.remedy = 0, "", ""  # outdated by the role change
             self._trees, self._passive = {tree.name: tree for tree in trees}, passive
             if not passive:
                 self.stop()
 
     def stop(self) -> None:
-        """End whatever is under way, and pull no more until this gateway is said to be passive."""
+        """Abort all passes, and accept no more until configured as passive."""
         with self._lock:
             self._passive = False
             self._wanted.clear()
@@ -147,17 +147,17 @@ class Puller:
                 _end(process)
 
     def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
-        """Pull soon.
+        """Queue passes.
 
-        :param trees: by name the paths that changed; None: the whole tree.
-        :param repair: compare contents: lengths and times say that nothing differs, and it does.
+        :param trees: the changed paths by tree name; None requests a full pass.
+        :param repair: compare checksums, because the trees differ although sizes and times match.
         """
         with self._lock:
             if not self._passive:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
-                # Named files keep a pass of their own: a whole one misses changes that leave length and second alone.
+                # Named files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
                 paths = together(self._wanted.get((name, False), set()), trees[name])
                 self._wanted[name, paths is None] = paths
                 if repair:
@@ -165,17 +165,17 @@ class Puller:
             self._lock.notify_all()
 
     def allow(self, name: str, deletions: int) -> None:
-        """Let the next pass of a tree delete so many files."""
+        """Approve this many deletions for a tree's next pass."""
         with self._lock:
             self._allowed[name] = deletions
 
     @property
     def busy(self) -> bool:
-        """Whether a pass is under way or due."""
+        """Whether a pass is running or queued."""
         return bool(self._under_way or self._wanted)
 
     def run(self) -> None:
-        """Do one pass after the other, for ever. Several threads may."""
+        """Run queued passes indefinitely. May be called from several threads."""
         while True:
             tree, paths, repair = self._next()
             name = tree.name
@@ -183,7 +183,7 @@ class Puller:
             try:
                 self._pass(tree, paths, repair, result)
             except Stopped:
-                result.whole = False  # no fault, but not all was looked at
+                result.whole = False  # incomplete, but not an error
             except ClusterError as error:
                 result.error, result.remedy = error.message, error.remedy
             except Exception as error:  # the next one may succeed
@@ -212,9 +212,9 @@ class Puller:
 
     def as_dict(self) -> dict[str, Any]:
         with self._lock:
-            progress = next(iter(self._under_way.values()), None)  # the one that has lasted longest
+            progress = next(iter(self._under_way.values()), None)  # the oldest
         return {
-            "results": {name: asdict(one) for name, one in list(self.results.items())},
+            "results": {name: asdict(result) for name, result in list(self.results.items())},
             "progress": asdict(progress) if progress else None,
             "busy": self.busy,
         }
@@ -232,7 +232,7 @@ class Puller:
                 else:
                     self._some(tree, source, paths, result)
                 return
-            except NoWay as error:  # what has arrived is kept, and another way goes on with it
+            except NoWay as error:  # the next link resumes the transfer
                 failures.append(f"{source.host}: {error.message}")
         why = "; ".join(failures) or "no link"
         raise ClusterError(f"The other gateway could not be reached for its files ({why}).",
@@ -245,16 +245,16 @@ class Puller:
         temporary = root / TEMPORARY
         try:
             if temporary.is_symlink() or (temporary.exists() and temporary.stat().st_uid != os.geteuid()):
-                raise ClusterError(f"{temporary} is not the agent's own.", "Remove it.")  # it may lead anywhere
+                raise ClusterError(f"{temporary} is not the agent's own.", "Remove it.")  # could point anywhere
             temporary.mkdir(mode=0o700, exist_ok=True)
-            for former in temporary.iterdir():  # of a pass that was cut off
+            for former in temporary.iterdir():  # left by an interrupted pass
                 former.unlink()
         except OSError as error:
             raise ClusterError(f"{tree.path} cannot be written: {error.strerror}.",
                                "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
 
     def _whole(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        here, former = self._here(tree.name), self.results.get(tree.name)  # first: reading a tree writes its rules
+        here, former = self._here(tree.name), self.results.get(tree.name)  # first: the scan writes the filter rules
         files = str(self._places.rules(tree)), str(self._places.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
         lines, named = self._dry_run(dry, tree, source, result)
@@ -275,22 +275,22 @@ class Puller:
         fresh = tree.name in self._fresh
         if not fresh:
             self._note_new(tree, plan.coming)
-        keeps = fresh and not (asks and tree.name in self._came)  # what comes now replaces nothing of our own
-        aside = self._places.new_aside(tree.name) if keeps else None
-        if aside is not None and not _same_disk(tree.path, aside.parent) and not dry_run.has_room(
-            plan.replaced, _free(str(aside.parent))
+        keeps = fresh and not (asks and tree.name in self._came)  # local files are backed up only once
+        backup = self._places.new_aside(tree.name) if keeps else None
+        if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_room(
+            plan.replaced, _free(str(backup.parent))
         ):
             raise ClusterError(
                 f"There is no room for the {plan.replaced:,} bytes of {tree.name} that only this gateway has: they are "
                 "kept aside before anything is overwritten.",
-                f"Make room on the disk of {aside.parent}; what lies there may be moved elsewhere.",
+                f"Make room on the disk of {backup.parent}; what lies there may be moved elsewhere.",
             )
         if plan.files or plan.deletions:
             argv = pull(self._rsync, source, tree, *files, delete_most=0 if asks else plan.deletions,
-                        aside=str(aside or ""), checksum=repair)  # fmt: skip
+                        aside=str(backup or ""), checksum=repair)  # fmt: skip
             self._carry_out(argv, tree, result)
-        if aside is not None and aside.exists():
-            result.aside = str(aside)
+        if backup is not None and backup.exists():
+            result.aside = str(backup)
             self._places.bound_asides(tree.name)
         _sweep(tree)
         with self._lock:
@@ -301,12 +301,12 @@ class Puller:
                 if self._allowed.pop(tree.name, None) is None:
                     counted = min(result.deleted, plan.deleted_files)
                     self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
-                else:  # that was somebody's will
+                else:  # approved deletions do not count
                     self._deleted.pop(tree.name, None)
 
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> tuple[list[str], set[str]]:
-        """Return what a dry run says, and the named files that were pulled meanwhile: they do not wait for it."""
-        if tree.name in self._fresh:  # what they replace is to be kept aside
+        """Run a dry run while still pulling named files. Return its output and the files pulled meanwhile."""
+        if tree.name in self._fresh:  # replaced files must be backed up first
             return list(self._lines(dry)), set()
         key, named = (tree.name, False), set[str]()
         with ThreadPoolExecutor(1, "dry run") as beside:
@@ -321,7 +321,7 @@ class Puller:
                 if paths:
                     try:
                         self._some(tree, source, paths, result)
-                    except NoWay:  # they go the next way
+                    except NoWay:  # retry over the next link
                         self.want(self._sources, {tree.name: sorted(paths)})
                         raise
                     named |= paths
@@ -334,13 +334,13 @@ class Puller:
 
     def _deleted_lately(self, name: str) -> int:
         since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
-        self._deleted[name] = [one for one in self._deleted.get(name, []) if one[0] > since]
+        self._deleted[name] = [entry for entry in self._deleted.get(name, []) if entry[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
     def _note_new(self, tree: Tree, coming: Iterable[str]) -> None:
-        """Remember a few new names. A rotation makes files that go again at once: nobody is asked about these."""
+        """Remember a few new names. Log rotation creates short-lived files, whose deletion needs no approval."""
         new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(tree.path, path))}
-        by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda one: one[1])
+        by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
         self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
 
     def _some(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
@@ -358,13 +358,13 @@ class Puller:
                     elif line.startswith("del.") and not line.endswith("/"):
                         result.deleted += 1
         except (NoWay, Stopped):
-            raise  # what has arrived is gone on with
+            raise  # keep partial files for resuming
         except ClusterError:
-            _sweep(tree)  # on a full disk halves would be in the way of everything else
+            _sweep(tree)  # partial files would block a full disk
             raise
 
     def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
-        """Take note of how far a pass is; more may come than was told beforehand."""
+        """Record progress and check free space: more may arrive than the dry run predicted."""
         result.files, result.size = files, size
         progress = self._under_way[tree.name]
         progress.files, progress.size = files, size
@@ -374,19 +374,19 @@ class Puller:
     def _lines(
         self, argv: list[str], given: bytes = b"", result: PullResult | None = None
     ) -> Generator[str, None, None]:
-        """Yield what rsync says.
+        """Run rsync and yield its output.
 
-        :raises NoWay: another way may work.
-        :raises ClusterError: none would.
+        :raises SourceUnreachable: another link may work.
+        :raises ClusterError: the error is local.
         """
-        with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as told:
-            told.write(given)
-            told.seek(0)
+        with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as stdin:
+            stdin.write(given)
+            stdin.seek(0)
             with self._lock:
                 if not self._passive:
                     raise Stopped("ended")
                 process = subprocess.Popen(
-                    ["setpriv", "--pdeathsig", "KILL", "--", *argv], stdin=told, stdout=subprocess.PIPE, stderr=errors,
+                    ["setpriv", "--pdeathsig", "KILL", "--", *argv], stdin=stdin, stdout=subprocess.PIPE, stderr=errors,
                     env=_environment(), start_new_session=True,
                 )  # fmt: skip
                 self._processes.add(process)
@@ -420,33 +420,33 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 
 def _environment() -> dict[str, str]:
-    """Return rsync's environment: without the host's own variables for rsync, which change what it does."""
+    """Return the environment without ``RSYNC_*`` variables, which would change rsync's behaviour."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith("RSYNC_")}
     return {**kept, "LC_ALL": "C"}
 
 
 def together(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
-    """Return which paths are to be pulled if some wait and others have changed; None: the whole tree."""
+    """Merge queued and newly changed paths. None stands for the whole tree."""
     if waiting is None or paths is None or len(found := waiting.union(paths)) > PATHS_MOST:
         return None
     return found
 
 
 def _sweep(tree: Tree) -> None:
-    """Remove what passes have left where files wait: cut off for good, or of files that the other one has no more."""
+    """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
     waiting = [tree.path]
-    while waiting:  # however deep
+    while waiting:  # iterative, so depth is unlimited
         directory = waiting.pop()
         with contextlib.suppress(OSError), os.scandir(directory) as found:
-            for one in found:
-                if one.name == STAGING:
-                    shutil.rmtree(one.path, ignore_errors=True)
-                elif one.is_dir(follow_symlinks=False):
-                    waiting.append(one.path)
+            for entry in found:
+                if entry.name == STAGING:
+                    shutil.rmtree(entry.path, ignore_errors=True)
+                elif entry.is_dir(follow_symlinks=False):
+                    waiting.append(entry.path)
 
 
 def _split(descriptor: int) -> Iterator[str]:
-    """Yield lines; progress ends with a carriage return. What is too long for a line is cut."""
+    """Yield lines ended by LF or, for progress, CR. Overlong lines are truncated."""
     rest = b""
     while data := os.read(descriptor, 65536):
         *lines, rest = (rest + data).replace(b"\r", b"\n").split(b"\n")
@@ -462,7 +462,7 @@ def _words(said: bytes) -> str:
 
 
 def _length(path: str) -> int:
-    """Return the length of what is at a path, bytes; 0: no file is."""
+    """Return the size of a regular file; otherwise 0."""
     try:
         found = os.lstat(path)
     except (OSError, ValueError):
@@ -470,9 +470,9 @@ def _length(path: str) -> int:
     return found.st_size if stat.S_ISREG(found.st_mode) else 0
 
 
-def _same_disk(one: str, other: Path) -> bool:
-    """Return whether a file is moved from one to the other without a copy."""
-    return os.stat(one).st_dev == os.stat(other).st_dev
+def _same_disk(path: str, other: Path) -> bool:
+    """Return whether both paths are on one file system, so that a move needs no space."""
+    return os.stat(path).st_dev == os.stat(other).st_dev
 
 
 def _free(path: str) -> int:

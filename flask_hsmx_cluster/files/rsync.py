@@ -1,7 +1,7 @@
 """rsync's command lines and configuration.
 
-One configuration serves both ways: over ssh the forced command starts the daemon for one connection, on 873/tcp it
-listens. So what is never sent is enforced where it is sent from, whatever the other gateway asks for.
+Both transports use the rsync daemon: ssh's forced command starts it for one connection, or it listens on 873/tcp. The
+sender therefore enforces the exclusions, whatever the peer requests.
 """
 
 from __future__ import annotations
@@ -11,30 +11,29 @@ from dataclasses import dataclass
 
 from .config import STAGING, TEMPORARY, Tree
 
-#: A daemon's user, which is nobody of the system's.
+#: The daemon's login name; not a system account.
 USER = "hsmx-cluster"
-#: What a client may not ask for: anything by which a link is followed, or more than contents is read.
+#: Refused client options: all that follow links or read more than file contents.
 _REFUSED = (
     "copy-links", "copy-dirlinks", "copy-unsafe-links", "keep-dirlinks", "copy-devices", "write-devices", "devices",
     "specials", "acls", "xattrs", "hard-links", "remove-source-files", "fake-super", "super", "log-file",
 )  # fmt: skip
-#: Neither side waits longer than this for the other, s.
+#: I/O timeout.
 SILENT_MOST_S = 10
-#: The other gateway's address answers within this time, or another link is tried, s.
+#: Connect timeout, after which the next link is tried.
 CONNECT_MOST_S = 3
-#: For each file that has arrived, and for each deletion: what happened, its length, its name.
+#: Operation, size and name of each received or deleted file.
 OUT_FORMAT = "%o %l %n"
 
 
 @dataclass(frozen=True)
 class Source:
-    """Where to pull from.
+    """An address of the peer to pull from.
 
-    :param host: address of the other gateway.
-    :param shell: the command that leads there; empty: its daemon is asked.
-    :param port: of the daemon.
-    :param local: own address to go out from; for the daemon only.
-    :param password_file: holds the secret for the daemon.
+    :param shell: the remote shell command; empty to connect to the daemon directly.
+    :param port: the daemon's port.
+    :param local: the source address; only for the daemon.
+    :param password_file: contains the daemon's secret.
     """
 
     host: str
@@ -44,7 +43,7 @@ class Source:
     password_file: str = ""
 
     def argv(self, tree: str) -> list[str]:
-        """Return options and the source, as the last argument but one."""
+        """Return the connection options, followed by the source argument."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         if self.shell:
             return [f"--rsh={self.shell}", f"{host}::{tree}/"]
@@ -56,11 +55,11 @@ class Source:
 def serve_text(
     trees: Sequence[Tree], served: dict[str, str], hosts: Sequence[str], lock_file: str, secrets_file: str = ""
 ) -> str:
-    """Return the text of ``rsyncd.conf``: each tree to be read by the other gateway, and by nobody else.
+    """Return an ``rsyncd.conf`` that lets only the peer read the trees.
 
-    :param served: path of the file with what is not sent of a tree, by tree; without it nothing is.
-    :param hosts: addresses from where the other gateway may come; none: nobody may.
-    :param secrets_file: who may read, where the daemon listens itself.
+    :param served: each tree's exclude file. Nothing is sent while that file is missing.
+    :param hosts: the peer's addresses; empty denies all access.
+    :param secrets_file: the credentials, for a listening daemon.
     """
     lines = [
         "use chroot = no",
@@ -89,18 +88,18 @@ def pull(
     rsync: str, source: Source, tree: Tree, rules: str, protected: str, *, paths: bool = False, dry: bool = False,
     delete_most: int = 0, aside: str = "", checksum: bool = False,
 ) -> list[str]:
-    """Return the command that brings a tree's copy up to date.
+    """Return the command that updates the local copy of a tree.
 
-    What arrives is renamed when all of it is whole and on the disk. Owners, links and special files are not taken over;
-    modes only as far as this gateway's own defaults allow.
+    Files are renamed into place once all are complete and on disk. Owners, links and special files are not copied.
+    Modes are limited by the local defaults.
 
-    :param rules: the file with what is never sent; what this gateway has under such names stays.
-    :param protected: the file with what is not deleted here, though it may be replaced.
-    :param paths: only the paths that come on the standard input, each ended by a zero byte.
-    :param dry: say only what would be done.
-    :param delete_most: delete what the other gateway does not have, at most so many; 0: nothing.
-    :param aside: directory for what is replaced or deleted; empty: it is not kept.
-    :param checksum: compare contents instead of lengths and times.
+    :param rules: the exclude file; local files that match it are kept.
+    :param protected: the filter file of paths that may be replaced but not deleted.
+    :param paths: only copy the NUL-terminated paths on standard input.
+    :param dry: make a dry run.
+    :param delete_most: the maximum number of deletions.
+    :param aside: the backup directory for replaced and deleted files; empty for no backup.
+    :param checksum: compare contents instead of sizes and times.
     """
     argv = [
         rsync, "--recursive", "--times", "--omit-dir-times", "--no-links", "--no-devices", "--no-specials",
@@ -113,7 +112,7 @@ def pull(
         argv += [f"--partial-dir={STAGING}", "--delay-updates", f"--temp-dir={TEMPORARY}", "--fsync"]
         argv += ["--info=progress2", "--no-human-readable"]
     if paths:
-        # They have changed, even where length and second of the time are what they were.
+        # These files have changed, even if size and mtime (in seconds) have not.
         argv += ["--from0", "--files-from=-", "--ignore-missing-args", "--ignore-times"]
     if delete_most:
         argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={delete_most}"]

@@ -1,4 +1,4 @@
-"""The files of the agent's own: keys, what is never sent, rsync's configuration, and what was kept aside."""
+"""File synchronisation's state on disk: keys, filter rules, rsync's configuration and backups."""
 
 from __future__ import annotations
 
@@ -21,18 +21,17 @@ from .rsync import USER, serve_text
 from .ssh import authorized_keys, known_hosts, public_key, serve_command
 
 log = logging.getLogger(__name__)
-#: Of what was kept aside of a tree so many times are held; the oldest goes.
+#: Backups kept per tree.
 ASIDES_MOST = 10
-#: Names given by :meth:`StateFiles.new_aside`; whatever else lies there is an administrator's, and stays.
+#: Matches the names of backups. Other entries belong to an administrator and are kept.
 _ASIDE = re.compile(r"\d{6,18}-")
 
 
 @dataclass(frozen=True)
 class PeerKeys:
-    """What the other gateway has told.
+    """The peer's credentials and addresses.
 
-    :param key: public key with which it pulls; ``host_key``: its sshd's; ``secret``: what its daemon wants to hear.
-    :param addresses: from where it comes, and where it is.
+    :param key: its client's public key; ``host_key``: its sshd's; ``secret``: its rsync daemon's password.
     """
 
     key: str = ""
@@ -42,9 +41,9 @@ class PeerKeys:
 
 
 class StateFiles:
-    """Where these files are; all of them can be read by the agent's user only.
+    """Locates and writes the state files. Only the agent's user can read them.
 
-    :param state_dir: the agent's, and the home directory of its user, where sshd looks for its keys.
+    :param state_dir: also the home directory of the agent's user, in which sshd finds ``authorized_keys``.
     """
 
     def __init__(self, state_dir: str) -> None:
@@ -53,24 +52,24 @@ class StateFiles:
         self.key = self.directory / "key"
         self.password = self.directory / "password"
         self._secret = self.directory / "secret"
-        self._unwritten: dict[str, Trouble] = {}  # by tree: each is written whenever a file in it has changed
+        self._unwritten: dict[str, Trouble] = {}  # by tree; the write is retried at every change
 
     def rules(self, tree: Tree) -> Path:
-        """Return the file with what is never sent of a tree, as the gateway that pulls leaves it alone."""
+        """Return the exclude file for pulling a tree."""
         return self.directory / f"{tree.name}.rules"
 
     def served(self, tree: Tree) -> Path:
-        """Return the file with all that this gateway does not send of a tree."""
+        """Return the exclude file for serving a tree."""
         return self.directory / f"{tree.name}.served"
 
     def protected(self, tree: Tree) -> Path:
-        """Return the file with what is not deleted of a tree, because it is not copied."""
+        """Return the filter file that protects uncopied paths from deletion."""
         return self.directory / f"{tree.name}.protected"
 
     def leave_out(self, tree: Tree, paths: Iterable[bytes]) -> None:
-        """Take note of links and the like in a tree that was looked at: they are neither sent nor deleted.
+        """Exclude a tree's links and other uncopied paths from sending and from deletion.
 
-        Whoever names a path beyond a link would be led along it. What cannot be written keeps everything from going.
+        Otherwise rsync would follow a link in a requested path. If the rules cannot be written, nothing is sent.
         """
         paths = sorted(paths)
         trouble = self._unwritten.setdefault(
@@ -90,9 +89,9 @@ class StateFiles:
         return self.directory / ("daemon.conf" if listening else "ssh.conf")
 
     def make_keys(self) -> tuple[str, str]:
-        """Return this gateway's public key and the secret of its daemon; they are made if there are none.
+        """Return the public key and the daemon's secret, generating them if needed.
 
-        :raises ClusterError: they cannot be.
+        :raises ClusterError: generation failed.
         """
         self.directory.mkdir(mode=0o700, exist_ok=True)
         if not self.key.exists():
@@ -111,16 +110,13 @@ class StateFiles:
             raise ClusterError(f"No key for the copying of files could be made: {error}"[:300]) from None
 
     def write(self, trees: Sequence[Tree], peer: PeerKeys, ssh_port: int, over_ssh: bool, rsync: str) -> None:
-        """Write all that sshd and rsync read.
-
-        :param over_ssh: files travel over ssh; otherwise nobody may log in.
-        """
+        """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""
         served = {tree.name: str(self.served(tree)) for tree in trees}
         for tree in trees:
             never = rsync_rules(tree.exclude)
             _write(self.rules(tree), never)
             if (former := self.served(tree)).exists() and not former.read_bytes().startswith(never.encode()):
-                former.unlink()  # of another configuration
+                former.unlink()  # the exclusions have changed
         for listening in (False, True):
             lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
             secret = str(self.directory / "secrets") if listening else ""
@@ -134,7 +130,7 @@ class StateFiles:
                authorized_keys(peer.key, peer.addresses, command) if over_ssh else "")  # fmt: skip
 
     def forget(self) -> None:
-        """Let nobody in any more, and forget the keys: this gateway is in no cluster. What was kept aside stays."""
+        """Revoke access and delete the keys after leaving the cluster. Backups are kept."""
         with contextlib.suppress(FileNotFoundError):
             (self.home / ".ssh" / "authorized_keys").unlink()
         for path in self.directory.glob("*"):
@@ -142,17 +138,14 @@ class StateFiles:
                 path.unlink()
 
     def new_aside(self, tree: str) -> Path:
-        """Return the name of a directory for what is replaced or deleted, which is not there yet.
-
-        Its number tells the order: a wall clock that was set back does not.
-        """
+        """Return the path for a new backup directory. Backups are numbered, since the wall clock may go back."""
         (self.directory / "aside" / tree).mkdir(mode=0o700, parents=True, exist_ok=True)
         number = max((_number(former) for former in self._asides(tree)), default=0) + 1
         time_of_day = time.strftime("%Y-%m-%dT%H.%M.%SZ", time.gmtime())
         return self.directory / "aside" / tree / f"{number:06}-{time_of_day}"
 
     def bound_asides(self, tree: str) -> None:
-        """Delete the oldest of what was kept aside of a tree, if there is more of it than is held."""
+        """Delete a tree's oldest backups beyond the limit."""
         for former in sorted(self._asides(tree), key=_number)[:-ASIDES_MOST]:
             shutil.rmtree(former, ignore_errors=True)
 
@@ -160,12 +153,12 @@ class StateFiles:
         return [path for path in (self.directory / "aside" / tree).iterdir() if _ASIDE.match(path.name)]
 
 
-def _number(aside: Path) -> int:
-    return int(aside.name.partition("-")[0])
+def _number(backup: Path) -> int:
+    return int(backup.name.partition("-")[0])
 
 
 def _write(path: Path, text: str | bytes) -> None:
-    """Write a file as a whole, for nobody else to read, unless it has this text already."""
+    """Write a private file atomically, unless it is unchanged."""
     content = text.encode() if isinstance(text, str) else text
     with contextlib.suppress(OSError):
         if path.read_bytes() == content:

@@ -1,6 +1,6 @@
 """Keeps the manifest of one tree up to date, including files that a program keeps open.
 
-Each tree has a thread of its own: leases do not wait while a large upload elsewhere is read.
+Each tree has its own thread, so hashing a large upload does not delay a lease file in another tree.
 """
 
 from __future__ import annotations
@@ -17,35 +17,36 @@ from .inotify import Changes, Inotify
 from .manifest import Manifest, Summary
 from .state_files import StateFiles
 
-#: A poll looks at the times of so many files that were opened last, and of as many others in turn.
+#: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
 POLLED = 16
-#: The kernel writes a page to the disk within 35 s. Until then it may change without a trace, s.
+#: The kernel flushes a dirty page within 35 s. Until then it can change without new timestamps.
 DIRTY_S = 45.0
-#: A file that one writer has closed may be mapped by another. The last so many count as open, up to so many bytes.
+#: A file closed by one writer may be mapped by another. This many recently closed files, up to this size, count as
+#: open.
 CLOSED, CLOSED_SIZE = 4, 1024 * 1024
-#: An open file is read at most so fast, bytes a second: a large upload is not read and copied for each of its pieces.
+#: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
 WRITTEN_PER_S = 20_000_000
-#: The same for all files together that may have changed without a trace.
+#: Rate limit for rereading all files that may have dirty pages, bytes/s.
 POLLED_PER_S = 10_000_000
-#: After a change it is waited this long for more of them, s: a saved file is several events.
+#: Delay after an event, since saving a file causes several.
 SETTLE_S = 0.01
-#: Changes that come without a pause are taken together for this long, s.
+#: Continuous changes are batched for this long.
 GATHER_S = 0.2
 #: How often the active gateway polls for changes that the kernel does not report, s.
 POLL_EVERY_S = 0.4
-#: How often a passive gateway looks up from waiting, s.
+#: Wake-up interval on the passive gateway.
 IDLE_S = 1.0
-#: The whole tree is looked at again after this time, s: a change may go unnoticed.
+#: Interval of full scans, which catch missed changes.
 READ_EVERY_S = 300.0
 
 
-# Files that a program keeps open: when to read them again.
-# The kernel reports each ``write``, but no write to a memory mapping. Only the first write to a clean page leaves a
-# trace, in the file's times. So times are polled, and a file that has changed and was not closed is read for a while.
-
 
 class OpenFiles:
-    """Knows them of one tree. Times are boot time in s. Not thread-safe."""
+    """Decides when to reread a tree's open files. Times are boot times. Not thread-safe.
+
+    inotify misses writes to a memory mapping, and only the first write to a clean page updates the timestamps. So
+    timestamps are polled, and a changed file that stays open is reread for a while.
+    """
 
     def __init__(self, manifest: Manifest) -> None:
         self._manifest = manifest
@@ -58,11 +59,11 @@ class OpenFiles:
 
     @property
     def waiting(self) -> bool:
-        """Whether a written file waits for its time."""
+        """Whether the rate limit is delaying a written file."""
         return bool(self._written)
 
     def written(self, changes: Changes, now: float) -> set[bytes]:
-        """Take what the kernel has reported; return the written files that are to be copied now."""
+        """Record inotify's changes; return the written files that are due for copying."""
         self._written |= changes.written
         closed = changes.touched - changes.open
         for path in closed:
@@ -74,12 +75,12 @@ class OpenFiles:
         return due
 
     def suspects(self, opened: Iterable[bytes], now: float) -> set[bytes]:
-        """Return the files that may have changed without a report.
+        """Return the files that may have changed without an event.
 
-        :param opened: files that somebody has opened since the last time, in that order.
+        :param opened: files opened since the last call, in order.
         """
         self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < DIRTY_S}
-        others = [path for path in opened if path not in self._changed_at]  # those are opened by each poll
+        others = [path for path in opened if path not in self._changed_at]  # the poll itself opens the rest
         self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLLED]
         self._turn = self._turn or self._manifest.paths()
         polled = {*self._opened, *self._turn[-POLLED:]}
@@ -94,7 +95,7 @@ class OpenFiles:
         return found
 
     def changed(self, paths: Iterable[bytes], now: float) -> None:
-        """Take note of files that have changed and are still open."""
+        """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
     def _rested(self, path: bytes, now: float) -> bool:
@@ -102,9 +103,9 @@ class OpenFiles:
 
 
 class Tracker:
-    """Follows a tree.
+    """Tracks the changes of a tree.
 
-    :param say: takes the tree's name and files that have changed; None: the whole tree is to be looked at.
+    :param on_change: called with the tree's name and the changed files, or None if a full pass is needed.
     """
 
     def __init__(self, tree: Tree, places: StateFiles, say: Callable[[str, set[bytes] | None], None]) -> None:
@@ -114,19 +115,19 @@ class Tracker:
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
         self._ended = False
-        #: This gateway is active: only there programs write.
+        #: Set on the active gateway, the only one where programs write.
         self.polls = False
-        #: Set when the tree has been read once.
+        #: Set after the first scan.
         self.known = threading.Event()
         self.summary = Summary()
 
     @property
     def unwatched(self) -> int:
-        """How many directories the kernel has no room to watch."""
+        """The number of directories beyond the kernel's watch limit."""
         return len(self._watch.unwatched)
 
     def run(self) -> None:
-        """Follow the tree until :meth:`end`."""
+        """Track changes until :meth:`end`."""
         while not self._ended:
             began = boot_time_s()
             if self.catch_up(began):
@@ -141,43 +142,43 @@ class Tracker:
         self.known.set()
 
     def catch_up(self, now: float) -> bool:
-        """Take note of what has happened until now (boot time, s); return whether anything has."""
+        """Process pending changes; return whether there were any events. ``now`` is boot time."""
         with self._lock:
             if self._ended:
                 return False
             changes = self._watch.take().get(self._tree.name, Changes())
-            appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # nothing was there to be watched
+            appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # a missing root had no watch
             whole = changes.whole or appeared or now - self._read_at > READ_EVERY_S
             changed = self._update(changes, now)
             if changed:
                 self.summary = self._summarised()
             if there := set(filter(self._manifest.has, changed)):
-                self._say(self._tree.name, there)  # first: a whole pass is slow, and goes by lengths and times
-            if (whole and self._read(now)) or changed - there:  # what went is found by a whole pass
+                self._say(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
+            if (whole and self._read(now)) or changed - there:  # deletions need a full pass
                 self._say(self._tree.name, None)
             return changes != Changes()
 
     def _update(self, changes: Changes, now: float) -> set[bytes]:
-        """Look at single files, and return those that have changed or gone."""
+        """Rescan individual files; return those that were changed or deleted."""
         manifest, written = self._manifest, self._open.written(changes, now)
         looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
-        # A file may be written back to what it was, and have been copied half done in between.
+        # A file rewritten with the same content may have been copied half-written.
         changed = manifest.update(looked) | set(filter(manifest.has, written))
         if self.polls and now - self._polled_at >= GATHER_S:
             self._polled_at = now
             unreported = manifest.update(self._open.suspects(self._watch.opened(), now) - looked)
             self._open.changed(unreported, now)
             changed |= unreported
-        if looked or changed:  # rsync keeps to what is copied, before the other gateway is told to pull
+        if looked or changed:  # update rsync's filter rules before the peer is notified
             self._places.leave_out(self._tree, manifest.left_out)
         return changed
 
     def _read(self, now: float) -> bool:
-        """Look at the whole tree and return whether it has changed. A directory is watched before it is read."""
+        """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
         manifest, root = self._manifest, os.fsencode(self._tree.path)
         before = self.summary, manifest.directories
         known: set[bytes] = set()
-        while True:  # until no directory has come meanwhile
+        while True:  # until no new directory appears
             known |= manifest.directories | {b""}
             for directory in known:
                 self._watch.add(self._tree.name, root, directory, manifest.is_excluded)

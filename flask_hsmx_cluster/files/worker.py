@@ -1,6 +1,6 @@
 """The file worker: watches the declared directories, digests them, and pulls from the active gateway.
 
-It is asked on the patient line. On the prompt one it says at once what has changed, and that a pass has ended.
+The agent's requests arrive on the ``patient`` socket. Changes and finished passes are reported on ``prompt``.
 """
 
 from __future__ import annotations
@@ -33,23 +33,21 @@ from .tracker import Tracker
 
 log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
-#: Two changes are told at least so far apart, s: the other agent takes 50 requests a second.
+#: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 TOLD_APART_S = 0.04
-#: A hand-over waits so long at most for the trees that have changed of late, s. Older differences are no last writes.
+#: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
 LAST_WRITES_S, OF_LATE_S = 0.4, 2.0
-#: Files are read in the background, beside a heartbeat.
+#: Hashing must not compete with the heartbeat.
 NICENESS = 5
-#: A daemon that has not ended by then is ended by force, s.
+#: Time between SIGTERM and SIGKILL for an rsync daemon.
 ENDS_WITHIN_S = 2.0
 _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
 _CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
 
 
-# The socket at which the process of services asks for a step of a change of role. It is closed when that is done.
-
 
 def offer(path: Path, steps: Steps) -> None:
-    """Carry out steps by their names from now on.
+    """Listen for the services worker, which requests role-change steps by name. Closing a connection means "done".
 
     :param path: in a directory that only the agent's user may enter.
     """
@@ -74,7 +72,7 @@ def _serve(listener: socket.socket, steps: Steps) -> None:
 
 
 class FilesWorker:
-    """Serves the agent until it goes."""
+    """Handles the agent's requests."""
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._prompt, self._patient = prompt, patient
@@ -92,7 +90,7 @@ class FilesWorker:
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
 
     def run(self) -> None:
-        """Serve until the agent has closed its lines."""
+        """Serve until the agent disconnects."""
         while (message := self._patient.read()) is not None:
             self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
 
@@ -114,18 +112,18 @@ class FilesWorker:
     def _configure(
         self, files: str, state_dir: str, role: str, way: str, own: list[str], peer: dict[str, Any]
     ) -> dict[str, Any]:
-        """Take over what is declared, the role, the way to travel and what the other gateway told.
+        """Apply the declared trees, the role, the transport (``way``) and the peer's credentials.
 
-        :param own: this gateway's addresses of the links.
+        :param own: the local address of each link.
         """
         declared = Files.from_json(files)
-        told = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
+        keys = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError("rsync is not installed: files are not copied.", "Install rsync.")
         self._places = self._places or StateFiles(state_dir)
         key, secret = self._places.make_keys()
-        self._places.write(declared.trees, told, declared.ssh_port, way == "ssh", rsync)
+        self._places.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
         if self._puller is None:
             self._puller = Puller(rsync, self._places, self._files_here, self._pulled)
             for _ in range(PASSES_AT_ONCE):
@@ -138,11 +136,11 @@ class FilesWorker:
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
-        self._keep_daemons(rsync, own if way == "rsync" and told.addresses else [], declared.rsync_port)
+        self._keep_daemons(rsync, own if way == "rsync" and keys.addresses else [], declared.rsync_port)
         return {"key": key, "secret": secret}
 
     def _forget(self, state_dir: str) -> dict[str, Any]:
-        """Let nobody in any more: this gateway is in no cluster."""
+        """Revoke all access after leaving the cluster."""
         self._keep_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
@@ -167,20 +165,17 @@ class FilesWorker:
                 )
 
     def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        """Return how everything stands.
-
-        :param there: the digests that the other gateway has just told.
-        """
+        """Return the status. ``there`` has the peer's latest digests."""
         if there is not None:
             with self._compared:
                 self._there = there
                 self._compared.notify_all()
-        known = all(one.known.is_set() for one in self._trackers.values())  # one that is missing would seem undeclared
+        known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
-            "trees": {name: asdict(one.summary) for name, one in self._trackers.items() if known},
-            "unwatched": sum(one.unwatched for one in self._trackers.values()),
+            "trees": {name: asdict(tracker.summary) for name, tracker in self._trackers.items() if known},
+            "unwatched": sum(tracker.unwatched for tracker in self._trackers.values()),
             "now": boot_time_s(),
             **(self._puller.as_dict() if self._puller else {}),
         }
@@ -188,10 +183,7 @@ class FilesWorker:
     def _pull(
         self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
     ) -> dict[str, Any]:
-        """Pull soon.
-
-        :param routes: own and the other gateway's address of each link, the best first.
-        """
+        """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
         if self._puller is None or self._places is None or self._files is None:
             raise ClusterError("Files are not set up yet.")
         files, directory = self._files, str(self._places.directory)
@@ -213,7 +205,7 @@ class FilesWorker:
             self._puller.allow(tree, deletions)
         return {}
 
-    # -- what is here -----------------------------------------------------------------------------------------
+    # -- local changes ----------------------------------------------------------------------------------------
 
     def _track(self, files: Files, places: StateFiles) -> None:
         trackers = {tree.name: Tracker(tree, places, self._say) for tree in files.trees}
@@ -224,18 +216,18 @@ class FilesWorker:
             threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
 
     def _files_here(self, tree: str) -> int:
-        """Return how many files a tree has here; until it has been read it is waited."""
+        """Return the number of local files in a tree, waiting for its first scan."""
         tracker = self._trackers[tree]
         tracker.known.wait()
         return tracker.summary.files
 
     def _pulled(self, tree: str) -> None:
-        if tracker := self._trackers.get(tree):  # what came is noted before it is said that it has come
+        if tracker := self._trackers.get(tree):  # update the digest before reporting
             tracker.catch_up(boot_time_s())
         self._tell(event="pulled", tree=tree)
 
     def _deliver(self) -> None:
-        """Tell of the last writes at once, and wait a moment until the other gateway has them."""
+        """Report the last writes now, and wait briefly until the peer has them."""
         began, trackers = boot_time_s(), self._trackers
         for tracker in trackers.values():
             tracker.catch_up(began)
@@ -257,12 +249,12 @@ class FilesWorker:
                 self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
 
     def _tell(self, **message: Any) -> None:
-        with contextlib.suppress(OSError):  # the agent has gone: whoever reads notices
+        with contextlib.suppress(OSError):  # the main loop notices a disconnected agent
             self._prompt.write(message)
 
 
 def _track_or_end(tracker: Tracker) -> None:
-    """Follow a tree; without that nothing of what is told would be true, so the agent is to start another process."""
+    """Run a tracker. If it fails, all reports would be stale: exit, so that the agent restarts the worker."""
     try:
         tracker.run()
     except BaseException:
@@ -272,10 +264,10 @@ def _track_or_end(tracker: Tracker) -> None:
 
 def main() -> None:
     lines = lines_to_agent()
-    os.umask(0o002)  # the firmware's user shares the group, and is to change what has come
+    os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)
-    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # neither rsync nor ssh needs the agent's
+    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
     FilesWorker(*lines).run()
     os._exit(0)
