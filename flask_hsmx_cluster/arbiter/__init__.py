@@ -1,1 +1,1 @@
-"""The arbiter: an etcd that decides when the gateways do not hear each other."""
+"""The arbiter: an etcd that breaks the tie when the gateways cannot reach each other."""

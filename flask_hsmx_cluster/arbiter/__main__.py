@@ -1,4 +1,4 @@
-"""``python -m flask_hsmx_cluster.arbiter``: the agent, which has no TLS, starts it."""
+"""Entry point of the arbiter worker, a separate process because the agent does not load TLS."""
 
 from .worker import main
 

@@ -1,6 +1,6 @@
-"""A small client of etcd's JSON interface (version 3.4 or later). Only for a process of its own: the agent has no TLS.
+"""A small client for etcd's JSON API (3.4 or later). It loads TLS, so the agent must not import it.
 
-No redirect is followed and no proxy asked; an answer has a bound in size, and one in time for all of it.
+It uses no redirects or proxies. Replies are limited in size and in total time.
 """
 
 from __future__ import annotations
@@ -20,72 +20,66 @@ from ..errors import ClusterError
 from ..http_tls import read_body, why_failed
 from .config import ArbiterConfig, address_of
 
-#: One member has this long for each of: the connection, the handshake, an answer, s.
+#: Timeout for each of connect, handshake and reply, per member.
 STEP_S = 0.4
 #: Longest answer, bytes.
 ANSWER_MOST = 64 * 1024
-#: What is looked at to see whether etcd can answer; nothing need be there.
+#: The key that the health probe reads. It need not exist.
 LOOKED_AT = "/hsmx-cluster/"
 
 
 class NoAnswer(ClusterError):
-    """No member gave an answer that can be used; the message is no whole sentence."""
+    """No member gave a usable reply. The message is a sentence fragment."""
 
     code = "arbiter_no_answer"
 
 
 class Etcd:
-    """Holds one key for one owner as long as it is asked to. One thread only.
-
-    :param stated: where it is, and by what it is known.
-    :param step_s: how long one step may take, s.
-    """
+    """Holds one key under a lease for one owner. Not thread-safe."""
 
     def __init__(self, stated: ArbiterConfig, step_s: float = STEP_S) -> None:
         self._stated, self._step_s = stated, step_s
-        self._first = 0  #: number of the member that answered last
+        self._first = 0  # index of the member that answered last
         self._connection: http.client.HTTPConnection | None = None
         self._lease = ""
 
     def context(self) -> ssl.SSLContext:
-        """Return by what etcd is trusted and this gateway is known; the files may have been renewed.
+        """Build a TLS context from the certificate files, which may have been renewed.
 
-        :raises OSError: a file cannot be read or is of no use.
+        :raises OSError: a file is unreadable or invalid.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.load_verify_locations(self._stated.ca)
-        context.load_cert_chain(self._stated.certificate, self._stated.key, password="")  # asks nobody for one
+        context.load_cert_chain(self._stated.certificate, self._stated.key, password="")  # never prompt
         return context
 
     def hold(self, key: str, owner: str, ttl_s: int) -> bool:
-        """Take the key, or keep it, unless another owner has it.
+        """Acquire or renew the key for ``ttl_s``. Return False if it has another owner.
 
-        :param ttl_s: it ends so long after the last call, s.
-        :returns: whether it is the owner's.
-        :raises NoAnswer: that cannot be told.
+        :raises NoAnswer: the outcome is unknown.
         """
         if not self._lease or not self._kept_alive(ttl_s):
-            told = self._ask("/v3/lease/grant", {"TTL": str(ttl_s)})
-            if _number(told.get("TTL")) < ttl_s:
+            reply = self._ask("/v3/lease/grant", {"TTL": str(ttl_s)})
+            if _number(reply.get("TTL")) < ttl_s:
                 raise NoAnswer("it grants a shorter lease than asked for")
-            self._lease = str(_number(told.get("ID")))
+            self._lease = str(_number(reply.get("ID")))
         name, value = _coded(key), _coded(owner)
         mine = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
         leased = {"key": name, "target": "LEASE", "result": "EQUAL", "lease": self._lease}
         absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
         put = {"request_put": {"key": name, "value": value, "lease": self._lease}}
         look = {"request_range": {"key": name}}
-        # With one lease after the other it stays the owner's; and a key that is as it should be is written no more.
+        # The owner keeps the key when its lease is replaced. An up-to-date key is not rewritten.
         taken = {"compare": [absent], "success": [put], "failure": [look]}
         renewed = {"compare": [mine], "success": [put], "failure": [{"request_txn": taken}]}
-        told = self._ask("/v3/kv/txn", {
+        reply = self._ask("/v3/kv/txn", {
             "compare": [mine, leased], "success": [look], "failure": [{"request_txn": renewed}],
         })  # fmt: skip
-        for _ in range(3):  # one of them was carried out: the key is the owner's, or the last one shows whose it is
-            if told.get("succeeded") is True:
+        for _ in range(3):  # either a nested transaction succeeded, or the innermost shows the other owner
+            if reply.get("succeeded") is True:
                 return True
-            answers = told.get("responses")
+            answers = reply.get("responses")
             inner = answers[0] if isinstance(answers, list) and len(answers) == 1 else None
             if not isinstance(inner, dict):
                 break
@@ -93,42 +87,41 @@ class Etcd:
                 if isinstance(kvs := found.get("kvs"), list) and len(kvs) == 1:
                     return False
                 break
-            told = inner["response_txn"] if isinstance(inner.get("response_txn"), dict) else {}
+            reply = inner["response_txn"] if isinstance(inner.get("response_txn"), dict) else {}
         raise NoAnswer("it answers something else than was asked")
 
     def leave(self) -> None:
-        """Give the key back.
+        """Release the key.
 
-        :raises NoAnswer: it did not hear; the key ends by itself.
+        :raises NoAnswer: the request failed; the key expires with its lease.
         """
         lease, self._lease = self._lease, ""
         if lease:
             self._ask("/v3/lease/revoke", {"ID": lease})
 
     def look(self) -> None:
-        """See whether it can answer: a majority of its members must agree to that.
+        """Probe etcd with a quorum read.
 
-        :raises NoAnswer: it cannot.
+        :raises NoAnswer: it is unavailable.
         """
-        told = self._ask("/v3/kv/range", {"key": _coded(LOOKED_AT), "limit": "1"})
-        if not isinstance(told.get("header"), dict):
+        reply = self._ask("/v3/kv/range", {"key": _coded(LOOKED_AT), "limit": "1"})
+        if not isinstance(reply.get("header"), dict):
             raise NoAnswer("it answers something else than etcd does")
 
     def close(self) -> None:
-        """Close the connection."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def _kept_alive(self, ttl_s: int) -> bool:
-        """Return whether the lease is renewed, for as long as asked for; the settings may want a longer one now."""
-        told = self._ask("/v3/lease/keepalive", {"ID": self._lease}).get("result")
-        if not isinstance(told, dict):
+        """Renew the lease; return whether it lasts ``ttl_s``, which the settings may have raised."""
+        reply = self._ask("/v3/lease/keepalive", {"ID": self._lease}).get("result")
+        if not isinstance(reply, dict):
             raise NoAnswer("it answers something else than was asked")
-        return _number(told.get("TTL", "0")) >= ttl_s  # without one: it knows of no such lease any more
+        return _number(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
 
     def _ask(self, path: str, question: dict[str, Any]) -> dict[str, Any]:
-        """Ask one member after the other, first the one that answered last."""
+        """Try each member, starting with the one that answered last."""
         problems = []
         for _ in self._stated.endpoints:
             try:
@@ -146,14 +139,14 @@ class Etcd:
         except ConnectionError:
             if not used_before:
                 raise NoAnswer("closes the connection") from None
-        self.close()  # it may have closed while nothing was asked
+        self.close()  # the server may have closed an idle connection
         try:
             return self._exchange(path, question)
         except ConnectionError:
             raise NoAnswer("closes the connection") from None
 
     def _exchange(self, path: str, question: dict[str, Any]) -> dict[str, Any]:
-        if self._connection is None or self._connection.sock is None:  # it would connect again by itself, without TLS
+        if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
             self._connection = self._connect()
         connection = self._connection
         try:
@@ -174,15 +167,15 @@ class Etcd:
             raise NoAnswer("answers more than etcd does")
         if status != 200:
             raise NoAnswer(f"answers {status}{_reason(content)}")
-        told = _object(content)
-        if "error" in told:  # a renewal is a stream, whose status may be sent before it fails
+        reply = _object(content)
+        if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
             raise NoAnswer(f"answers with an error{_reason(content)}")
-        return told
+        return reply
 
     def _connect(self) -> http.client.HTTPConnection:
-        """Return a connection that etcd has proved itself on.
+        """Return an authenticated TLS connection.
 
-        :raises NoAnswer: there is none.
+        :raises NoAnswer: connecting failed.
         """
         host, port = address_of(self._stated.endpoints[self._first])
         try:
@@ -215,7 +208,7 @@ class Etcd:
 
 @contextmanager
 def _bounded(used: socket.socket, seconds: float) -> Iterator[None]:
-    """Bound everything that is done with a socket, however many bytes trickle in.
+    """Limit the total time spent on a socket, even if bytes keep trickling in.
 
     :raises TimeoutError: it took longer.
     """
@@ -224,7 +217,7 @@ def _bounded(used: socket.socket, seconds: float) -> Iterator[None]:
     def cut() -> None:
         late.set()
         with suppress(OSError):
-            socket.socket.shutdown(used, socket.SHUT_RDWR)  # whoever waits for it wakes up; TLS is not asked
+            socket.socket.shutdown(used, socket.SHUT_RDWR)  # wakes the blocked call, bypassing TLS
 
     timer = threading.Timer(seconds, cut)
     timer.daemon = True
@@ -256,25 +249,25 @@ def _object(content: bytes) -> dict[str, Any]:
 
 
 def _number(value: object) -> int:
-    """Return one of etcd's 64-bit numbers, which its JSON has as texts."""
+    """Parse a 64-bit integer, which etcd's JSON encodes as a string."""
     if not isinstance(value, str) or not re.fullmatch("[0-9]{1,20}", value, re.ASCII):
         raise NoAnswer("it answers something else than etcd does")
     return int(value)
 
 
 def _reason(content: bytes) -> str:
-    """Return why etcd refuses, after a colon; nothing if it does not say.
+    """Return etcd's error message prefixed with a colon, or "".
 
-    It is in ``error`` up to version 3.5 and in ``message`` alone from 3.6 on; a stream has it one level down. What is
-    refused before it reaches the JSON interface gets plain text.
+    It is in ``error`` up to 3.5 and only in ``message`` from 3.6; a stream nests it one level deeper. Requests rejected
+    before they reach the JSON API get plain text.
     """
     try:
-        told = _object(content)
+        reply = _object(content)
     except NoAnswer:
-        told = {"message": content.decode(errors="replace")}
-    if isinstance(told.get("error"), dict):
-        told = told["error"]
-    reason = _clean(str(told.get("message") or told.get("error") or "")).strip()
+        reply = {"message": content.decode(errors="replace")}
+    if isinstance(reply.get("error"), dict):
+        reply = reply["error"]
+    reason = _clean(str(reply.get("message") or reply.get("error") or "")).strip()
     return f": {reason}" if reason else ""
 
 

@@ -1,7 +1,7 @@
-"""The process that talks to the arbiter: asks when the agent says so, and else looks now and then whether it answers.
+"""The arbiter worker: acquires the etcd key on request, and probes etcd while idle.
 
-On the prompt line come the questions of the heartbeat loop; answers carry when the question was sent. On the patient
-one the agent says where the arbiter is.
+The heartbeat loop's requests arrive on the ``prompt`` socket, and replies include the time at which etcd was asked. The
+configuration arrives on ``patient``.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from ..worker import AgentSocket, lines_to_agent
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
 
-#: It is looked at this often while nothing is asked, s.
+#: Probe interval while idle.
 LOOK_EVERY_S = 5.0
 
 
 class ArbiterWorker:
-    """Serves the agent until it goes."""
+    """Handles the agent's requests."""
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._prompt, self._patient = prompt, patient
         self._messages: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
-        self._told: tuple[bool, str] | None = None  # whether it answered last, as the agent knows
+        self._told: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
 
     def run(self) -> None:
-        """Serve both lines until the agent has closed one."""
+        """Serve both sockets until the agent closes one."""
         for line, serve in ((self._prompt, self._take), (self._patient, self._configure)):
             threading.Thread(target=self._read, args=(line, serve), daemon=True).start()
         look_at = boot_time_s()
@@ -46,10 +46,10 @@ class ArbiterWorker:
                 waiting = [message, *self._others()]
                 if None in waiting:
                     return
-                for number, one in enumerate(waiting):
+                for number, request in enumerate(waiting):
                     later = {other["verb"] for other in waiting[number + 1 :] if other}
-                    if one and not (one["verb"] == "ask" and later & {"ask", "leave"}):
-                        self._carry_out(one)
+                    if request and not (request["verb"] == "ask" and later & {"ask", "leave"}):
+                        self._carry_out(request)
             look_at = boot_time_s() + LOOK_EVERY_S
 
     def _read(self, line: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
@@ -61,7 +61,7 @@ class ArbiterWorker:
         self._messages.put(message)
 
     def _configure(self, message: dict[str, Any]) -> None:
-        """Take where the arbiter is; files that are of no use are told at once."""
+        """Apply the configuration, and report unusable certificate files immediately."""
         answer: dict[str, Any] = {"ok": True, "result": {}}
         try:
             etcd = Etcd(ArbiterConfig.from_json(message["arguments"]["stated"]))
@@ -79,7 +79,7 @@ class ArbiterWorker:
         self._messages.put({"verb": "look"})
 
     def _others(self) -> Iterator[dict[str, Any] | None]:
-        """Yield what has come meanwhile: a question that it makes useless is not asked."""
+        """Drain the queue, so that superseded requests can be skipped."""
         with suppress(queue.Empty):
             while True:
                 yield self._messages.get_nowait()
@@ -87,8 +87,8 @@ class ArbiterWorker:
     def _carry_out(self, message: dict[str, Any]) -> None:
         match message["verb"]:
             case "ask":
-                told = message["arguments"]
-                self._ask(told["turn"], told["key"], told["owner"], told["ttl_s"])
+                arguments = message["arguments"]
+                self._ask(arguments["turn"], arguments["key"], arguments["owner"], arguments["ttl_s"])
             case "leave":
                 self._leave()
             case "look":
@@ -107,7 +107,7 @@ class ArbiterWorker:
         self._prompt.write({"event": "answer", "turn": turn, "word": word, "at": at})
 
     def _leave(self) -> None:
-        """Give the key back, if there is one; whether etcd answers, the next look shows."""
+        """Release the key. Errors are left to the next probe."""
         if self._etcd is not None:
             with suppress(NoAnswer):
                 self._etcd.leave()
@@ -117,7 +117,7 @@ class ArbiterWorker:
             self._etcd.look()
 
     def _try(self, work: Callable[[], None]) -> None:
-        """Ask something, and tell the agent if that shows for the first time that it answers, or why it does not."""
+        """Run a request, and report any change of etcd's availability to the agent."""
         try:
             work()
             now = True, ""
@@ -133,4 +133,4 @@ def main() -> None:
     try:
         process.run()
     finally:
-        os._exit(0)  # whatever it waits for: nobody is there to hear the answer
+        os._exit(0)  # the agent has gone: do not wait for other threads

@@ -1,4 +1,4 @@
-"""Checks whether firewall rules let in more than the other gateway."""
+"""Checks whether firewall rules open the cluster's ports to more than the peer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ..errors import ConfigError, Finding
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
-#: What a port is for, in words.
+#: Labels of the ports' purposes.
 USES = {
     Use.SETTINGS: "settings and pairing",
     Use.SSH: "files",
@@ -20,20 +20,20 @@ USES = {
     Use.HEARTBEATS: "heartbeats",
     Use.CONNECTIONS: "guests' connections",
 }
-#: Most rules of a kernel that are looked at.
+#: Maximum number of kernel rules to examine.
 MOST_RULES = 5000
 _SILENT = {"counter", "log", "comment", "limit"}
 
 
 @dataclass(frozen=True)
 class Allowed:
-    """A rule that lets somebody in.
+    """An accept rule.
 
     :param protocol: ``tcp``, ``udp``, or empty for both.
-    :param ports: first and last port of each range; empty: all ports.
-    :param sources: who is let in; empty: anybody.
-    :param where: how people find the rule.
-    :param for_others: it is meant for others too, guests or administrators, and no rule of the cluster.
+    :param ports: first and last port of each range; empty for all ports.
+    :param sources: empty for any source.
+    :param where: the rule's location, for messages.
+    :param for_others: it is also meant for guests or administrators, so it is not checked.
     """
 
     protocol: str
@@ -49,19 +49,18 @@ class Allowed:
 
 
 def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
-    """Is each port between the gateways open to single addresses only?
+    """Yield a finding for each rule that opens one of ``services`` to more than single addresses.
 
-    :param services: the ports to look at.
-    :param peers: addresses of the other gateway, as far as they are known.
+    :param peers: the peer's known addresses.
     """
     for rule in allowed:
-        covered = [] if rule.for_others else [one for one in services if rule.covers(one)]
+        covered = [] if rule.for_others else [service for service in services if rule.covers(service)]
         if not covered:
             continue
-        ports = ", ".join(f"{one.port}/{one.protocol} ({USES[one.use]})" for one in covered)
+        ports = ", ".join(f"{service.port}/{service.protocol} ({USES[service.use]})" for service in covered)
         be = "is" if len(covered) == 1 else "are"
         known = " or ".join(dict.fromkeys(str(peer.address) for peer in peers)) or "such as 192.0.2.2"
-        wide = [one for one in rule.sources if one.num_addresses > 1]
+        wide = [source for source in rule.sources if source.num_addresses > 1]
         if not rule.sources:
             yield Finding(
                 "firewall_anybody", f"{ports} {be} open to anybody: {rule.where} names no source address.",
@@ -77,7 +76,7 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
 
 
 def stated(rules: Iterable[Any]) -> list[Allowed]:
-    """Return the host's own rules as it states them.
+    """Parse the rules that the host app declares.
 
     Each is a mapping: ``protocol`` (``tcp``, ``udp``), ``port``, ``source`` (an address, a network, or empty), ``note``
     and ``for_others``.
@@ -103,28 +102,28 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
     return found
 
 
-# What ``nft -j list ruleset`` says, reduced to the rules that let somebody in.
-# Only what can be judged is: a rule that accepts by interface, source, protocol and port, new connections among others.
-# One that asks for more is left out; so is what goes through a verdict map.
-
 
 class _Unclear(Exception):
-    """A rule that is not judged."""
+    """The rule cannot be evaluated."""
 
 
 def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
-    """Return the rules that let somebody in.
+    """Extract the accept rules from ``nft -j list ruleset``.
 
-    :param listing: the parsed JSON, of whatever form.
-    :param but: names of tables that are left out.
+    Only rules that accept new connections by interface, source, protocol and port are understood. Rules with other
+    matches or with verdict maps are skipped.
+
+    :param listing: the parsed JSON; any shape is tolerated.
+    :param but: names of tables to skip.
     """
-    objects = [one for one in _items(listing, "nftables") if isinstance(one, dict)]
+    objects = [item for item in _items(listing, "nftables") if isinstance(item, dict)]
     others = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
         for chain in _kind(objects, "chain")
         if chain.get("hook") not in (None, "input")
     }
-    sets = {(one.get("family"), one.get("table"), one.get("name")): one.get("elem") for one in _kind(objects, "set")}
+    sets = {(item.get("family"), item.get("table"), item.get("name")): item.get("elem")
+            for item in _kind(objects, "set")}
     found: list[Allowed] = []
     for rule in _kind(objects, "rule")[:MOST_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
@@ -140,8 +139,8 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
 
 def closes(listing: Any) -> bool:
     """Return whether anything in the kernel's rules for incoming packets drops or refuses."""
-    objects = [one for one in _items(listing, "nftables") if isinstance(one, dict)]
-    if any(one.get("hook") == "input" and one.get("policy") == "drop" for one in _kind(objects, "chain")):
+    objects = [item for item in _items(listing, "nftables") if isinstance(item, dict)]
+    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _kind(objects, "chain")):
         return True
     return any(
         isinstance(part, dict) and ("drop" in part or "reject" in part)
@@ -164,7 +163,7 @@ def _read(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]
         meta, payload = left.get("meta", {}).get("key"), left.get("payload", {})
         field = payload.get("field")
         if content["op"] == "!=" and (meta in ("iif", "iifname") or field == "saddr"):
-            continue  # from all but one is from anybody
+            continue  # "all but one" counts as any source
         if content["op"] not in ("==", "in"):
             raise _Unclear
         if left.get("ct", {}).get("key") == "state" and "new" in (
@@ -191,35 +190,35 @@ def _read(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]
 
 
 def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
-    for one in _elements(value, sets):
-        if isinstance(one, int):
-            yield one, one
+    for element in _elements(value, sets):
+        if isinstance(element, int):
+            yield element, element
         else:
-            first, last = one["range"]
+            first, last = element["range"]
             yield int(first), int(last)
 
 
 def _networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
-    for one in _elements(value, sets):
-        if isinstance(one, str):
-            yield ip_network(one)
-        elif "prefix" in one:
-            yield ip_network(f"{one['prefix']['addr']}/{one['prefix']['len']}", strict=False)
+    for element in _elements(value, sets):
+        if isinstance(element, str):
+            yield ip_network(element)
+        elif "prefix" in element:
+            yield ip_network(f"{element['prefix']['addr']}/{element['prefix']['len']}", strict=False)
         else:
-            first, last = map(ip_address, one["range"])
+            first, last = map(ip_address, element["range"])
             yield from summarize_address_range(first, last)
 
 
 def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
-    """Yield the single values of what a rule compares with."""
+    """Yield the values of a match's right-hand side, expanding sets."""
     if isinstance(value, str) and value.startswith("@"):
         value = {"set": sets[value[1:]] or []}
-    for one in value["set"] if isinstance(value, dict) and "set" in value else [value]:
-        yield one["elem"]["val"] if isinstance(one, dict) and "elem" in one else one
+    for element in value["set"] if isinstance(value, dict) and "set" in value else [value]:
+        yield element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
 def _kind(objects: Sequence[Mapping[str, Any]], kind: str) -> list[Mapping[str, Any]]:
-    return [one[kind] for one in objects if isinstance(one.get(kind), dict)]
+    return [item[kind] for item in objects if isinstance(item.get(kind), dict)]
 
 
 def _items(data: Any, key: str) -> list[Any]:

@@ -1,8 +1,7 @@
-"""The firewall rules that let the other gateway in, and their text for nftables and iptables.
+"""The firewall rules that admit the peer, and their text for nftables and iptables.
 
-Files go over ssh from firmware 5.2.03 on, over an rsync daemon before. In a pair of both kinds they go over the rsync
-daemon, which both understand; ssh is open there all the same. The gateway that is upgraded last speaks ssh from its
-first minute on, and nobody should have to edit a firewall in the midst of an upgrade, nor when one is taken back.
+Files use ssh from firmware 5.2.03 on, and an rsync daemon before. A mixed pair uses the daemon but opens both ports, so
+that neither an upgrade nor a rollback needs a firewall change.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
 #: conntrackd's own UDP port.
 CONNTRACKD = 3780
-#: Addresses of the other gateway that somebody may name before there is a cluster.
+#: Maximum number of peer addresses that can be entered before a cluster exists.
 MOST_PEERS = 8
 
 
 class Use(StrEnum):
-    """What a port is for."""
+    """The purpose of a port."""
 
     SETTINGS = "settings"
     SSH = "ssh"
@@ -36,34 +35,31 @@ class Use(StrEnum):
     CONNECTIONS = "connections"
 
 
-#: Over the guests' network go heartbeats and requests only; whatever is copied keeps to the cables.
+#: The guests' network only carries heartbeats and requests. Replication uses the sync and backup links.
 _OVER_SERVICE = (Use.SETTINGS, Use.HEARTBEATS)
 
 
 @dataclass(frozen=True)
 class Service:
-    """A port of this gateway that the other one uses."""
+    """A local port that the peer connects to."""
 
     use: Use
     protocol: Protocol
     port: int
 
     def as_dict(self) -> dict[str, object]:
-        """Return the form in which gateways tell it each other."""
+        """Serialise for the peer."""
         return {"use": str(self.use), "protocol": self.protocol, "port": self.port}
 
     @property
     def only_peer(self) -> bool:
-        """Whether nobody but the other gateway has business there: guests use the web app, administrators ssh."""
+        """Whether only the peer needs the port. Guests also use the web app, and administrators ssh."""
         return self.use not in (Use.SETTINGS, Use.SSH)
 
 
 @dataclass(frozen=True)
 class Peer:
-    """An address of the other gateway.
-
-    :param kind: of the link on which it has it; None where that is not known yet.
-    """
+    """An address of the peer, and the kind of its link if known."""
 
     address: Address
     kind: LinkKind | None = None
@@ -78,7 +74,7 @@ class Rule:
     kind: LinkKind | None = None
 
     def as_dict(self) -> dict[str, object]:
-        """Return the form of the verb ``firewall``."""
+        """Serialise for the verb ``firewall``."""
         return {**self.service.as_dict(), "source": str(self.source), "link": self.kind or ""}
 
 
@@ -86,25 +82,25 @@ def services(
     firmwares: Iterable[str], http: int = 80, database: int = 5432, heartbeats: int = 5555, connections: bool = False,
     *, ssh: int = 22, rsync: int = 873,
 ) -> tuple[Service, ...]:  # fmt: skip
-    """Return the ports that the other gateway uses, in the order of the manual.
+    """Return the ports that the peer uses, in the manual's order.
 
-    :param firmwares: the versions of both gateways, as far as they are known. One that cannot be read may be either.
-    :param connections: guests' connections move along (conntrackd).
+    :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
+    :param connections: conntrackd is enabled.
     """
-    versions = [numbers(one) for one in firmwares]
-    found = [
+    versions = [numbers(firmware) for firmware in firmwares]
+    with_ssh = any(not version or version >= FIRST_WITH_SSH for version in versions)
+    return (
         Service(Use.SETTINGS, "tcp", http),
-        *([Service(Use.RSYNC, "tcp", rsync)] if any(one < FIRST_WITH_SSH for one in versions) else []),
+        *([Service(Use.RSYNC, "tcp", rsync)] if any(version < FIRST_WITH_SSH for version in versions) else []),
         Service(Use.DATABASE, "tcp", database),
         Service(Use.HEARTBEATS, "udp", heartbeats),
-        *([Service(Use.SSH, "tcp", ssh)] if any(not one or one >= FIRST_WITH_SSH for one in versions) else []),
+        *([Service(Use.SSH, "tcp", ssh)] if with_ssh else []),
         *([Service(Use.CONNECTIONS, "udp", CONNTRACKD)] if connections else []),
-    ]
-    return tuple(found)
+    )
 
 
 def rules(some: Sequence[Service], peers: Iterable[Peer]) -> tuple[Rule, ...]:
-    """Return one rule for each address of the other gateway and each port that it needs over that link."""
+    """Return a rule for each peer address and each port needed on its link."""
     return tuple(
         Rule(service, peer.address, peer.kind)
         for peer in dict.fromkeys(peers)
@@ -114,7 +110,7 @@ def rules(some: Sequence[Service], peers: Iterable[Peer]) -> tuple[Rule, ...]:
 
 
 def goes_over(use: Use, kind: str | None) -> bool:
-    """Return whether something goes over a kind of link."""
+    """Return whether a kind of link carries this traffic."""
     return kind != "service" or use in _OVER_SERVICE
 
 
@@ -127,10 +123,8 @@ def peers_of(settings: Settings, node_id: str) -> Iterator[Peer]:
                 yield Peer(end.address.ip, kind)
 
 
-# Rules as text: for nftables, for iptables, and the table that the agent keeps itself.
 
-
-#: What the rules' comments say. No name is in them that somebody could choose.
+#: Rule comments. They are fixed, so that no user input reaches a rule.
 _COMMENTS = {
     Use.SETTINGS: "cluster: settings and pairing",
     Use.SSH: "cluster: files",
@@ -139,7 +133,7 @@ _COMMENTS = {
     Use.HEARTBEATS: "cluster: heartbeats",
     Use.CONNECTIONS: "cluster: connections of guests",
 }
-#: Name of the table of our own.
+#: The agent's own nftables table.
 TABLE = "hsmx_cluster_firewall"
 
 
@@ -150,7 +144,7 @@ def nftables(rules: Sequence[Rule]) -> str:
         "add table inet filter",
         "add chain inet filter input",
     ]
-    for rule in reversed(rules):  # each goes before the one above it
+    for rule in reversed(rules):  # insert prepends
         lines.append(
             f"insert rule inet filter input {_family(rule.source)} saddr {rule.source} "
             f'{rule.service.protocol} dport {rule.service.port} accept comment "{_COMMENTS[rule.service.use]}"'
@@ -171,19 +165,19 @@ def iptables(rules: Sequence[Rule]) -> str:
 
 
 def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
-    """Return the chain of our own table: what only the other gateway uses is closed for everybody else.
+    """Return the chain of the agent's table, which closes peer-only ports to all other sources.
 
-    What one table accepts another one may still drop, so this one can close ports and never open any.
+    It cannot open ports: another table may still drop a packet that this one accepts.
     """
     closed: dict[str, list[int]] = {}
     for service in services:
         if closes(service):
             closed.setdefault(service.protocol, []).append(service.port)
-    found = sorted(set(sources), key=lambda one: (one.version, one))
+    found = sorted(set(sources), key=lambda address: (address.version, address))
     let_in = [
         f"        {family} saddr {{ {', '.join(map(str, some))} }} accept"
         for family in ("ip", "ip6")
-        if (some := [one for one in found if _family(one) == family])
+        if (some := [address for address in found if _family(address) == family])
     ]
     dropped = [f"        {protocol} dport {{ {', '.join(map(str, some))} }} drop" for protocol, some in closed.items()]
     return "\n".join([
@@ -196,7 +190,7 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
 
 
 def closes(service: Service) -> bool:
-    """Return whether our own table closes a port: conntrackd's has a table of its own."""
+    """Return whether the agent's table covers a port. conntrackd has a separate table."""
     return service.only_peer and service.use is not Use.CONNECTIONS
 
 

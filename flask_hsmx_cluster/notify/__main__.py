@@ -1,7 +1,7 @@
-"""``python -m flask_hsmx_cluster.notify``: send one message and end. The agent, which has no TLS, starts it.
+"""Sends one notification and exits. A separate process, because the agent does not load TLS.
 
-A line of JSON comes in (``target``, ``message``, perhaps ``within_s``) and one goes out (``ok``: it is not to be sent
-again; ``answer``; where it was partly delivered, ``flaw`` and ``later``).
+Reads a line of JSON (``target``, ``message``, optionally ``within_s``) and writes one (``ok``: do not retry;
+``answer``; after a partial delivery also ``flaw`` and ``later``).
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from .config import Target
 from .delivery import ALL_S, DeliveryFailed, PartlyDelivered
 from .message import Message
 
-#: What a server's answers may take of the memory, bytes.
+#: Address space limit against oversized replies, bytes.
 MEMORY = 512 * 1024 * 1024
 _WAYS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
-    """Send a message and return how it went."""
+    """Send a message and return the result."""
     try:
         target, message = Target.from_dict(request["target"]), Message.from_dict(request["message"])
         return {"ok": True, "answer": _WAYS[target.kind](target, message)}

@@ -1,4 +1,4 @@
-"""What every way of sending needs: connections with a time limit, certificates, and failures in plain words."""
+"""Shared by all transports: timeouts, certificate checks and error messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ..http_tls import OLD_VERSION, why_failed
 
 
 class _Connection(Protocol):
-    """One of :mod:`smtplib` or :mod:`http.client`."""
+    """A connection of :mod:`smtplib` or :mod:`http.client`."""
 
     sock: Any
 
@@ -24,10 +24,10 @@ class _Connection(Protocol):
 
 T = TypeVar("T", bound=_Connection)
 
-#: Longest wait for a connection, and for an answer, s: servers pause on purpose, and scan what they get.
+#: Connect and reply timeouts. Servers delay on purpose and scan the content.
 STEP_S = 8.0
 ANSWER_S = 30.0
-#: ... and for all of it, unless the agent allows more: that of version 0.1 ends this process after 30 s.
+#: Total timeout, unless the agent allows more. An agent of version 0.1 kills this process after 30 s.
 ALL_S = 20
 #: Characters of a server's answer that are shown.
 ANSWER_MOST = 200
@@ -40,10 +40,10 @@ class DeliveryFailed(ClusterError):
 
 
 class PartlyDelivered(ClusterError):
-    """Somebody has the message, or may have it, so it must not be sent to everybody again.
+    """Some recipients have or may have the message, so it must not be resent to all.
 
-    :param flaw: what no further attempt mends, with its remedy; empty: nothing.
-    :param later: recipients for whom the server wants it later.
+    :param flaw: a permanent error with its remedy, or "".
+    :param later: recipients that the server has deferred.
     """
 
     code = "partly_delivered"
@@ -54,10 +54,7 @@ class PartlyDelivered(ClusterError):
 
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
-    """Return what went wrong, for a person.
-
-    :param error: of the network, or of TLS.
-    """
+    """Translate a network or TLS error into a message with a remedy."""
     where = f"{host} port {port}" if port else host
     if isinstance(error, socket.gaierror):
         return DeliveryFailed(f"There is no address for the name {host}.", "Check the name, and this gateway's DNS.")
@@ -80,14 +77,14 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
 
 
 def said(answer: str | bytes) -> str:
-    """Return a server's answer as it can be shown."""
+    """Shorten a server's reply to one printable line."""
     text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
     text = " ".join("".join(sign if sign.isprintable() else " " for sign in text[: 4 * ANSWER_MOST]).split())
     return text if len(text) <= ANSWER_MOST else text[: ANSWER_MOST - 1] + "…"
 
 
 def tls(fingerprint: str) -> ssl.SSLContext:
-    """Return what TLS is to believe: the system's authorities, or the one certificate that is checked afterwards."""
+    """Return a context that trusts the system's CAs. With a fingerprint, the caller must check the certificate."""
     context = ssl.create_default_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets none
     if fingerprint:
@@ -97,21 +94,14 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 
 
 def demand_certificate(connection: Any, fingerprint: str, host: str) -> None:
-    """Raise unless the server has the certificate with that fingerprint; before anything secret is sent.
-
-    :param connection: a TLS socket.
-    :param fingerprint: empty: TLS itself has checked it.
-    """
+    """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
     if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
         raise DeliveryFailed(f"{host} has another certificate than the one stated: its fingerprint is {shown}.",
                              "Was it renewed? Else somebody is in between.")  # fmt: skip
 
 
 def trusting(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
-    """Return a connection whose certificate was checked. Where it is not trusted, the failure says its fingerprint.
-
-    :param connect: makes the connection.
-    """
+    """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
         connection = connect(tls(fingerprint))
     except ssl.SSLCertVerificationError as error:

@@ -18,20 +18,20 @@ from .config import Target, mail_server
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, failure, said, trusting
 from .message import Message
 
-#: Who we say that we are. Left to itself, smtplib asks the DNS for this machine's name, and waits.
+#: The EHLO name. By default, smtplib would block on a DNS lookup of the host name.
 HELLO = "[127.0.0.1]"
-#: TLS answers a server that hangs up with an alert, which is never acknowledged and is no part of the mail; bytes.
+#: Maximum size of the TLS alert that answers a disconnect, bytes. It is never acknowledged, but is not mail content.
 ALERT_MOST = 85
 
-#: Code and words of the server, by recipient.
+#: SMTP code and text by recipient.
 Refusals = dict[str, tuple[int, bytes]]
 
 
 def send(target: Target, message: Message) -> str:
-    """Send a message and return the server's answer.
+    """Send a message and return the result as a sentence.
 
-    :raises DeliveryFailed: it was not taken.
-    :raises PartlyDelivered: it was not taken for everybody, or the server has it and does not say so.
+    :raises DeliveryFailed: it was not accepted.
+    :raises PartlyDelivered: some recipients were refused, or the server did not confirm the mail.
     """
     host, port = mail_server(target)
     mail = written(target, message)
@@ -41,7 +41,7 @@ def send(target: Target, message: Message) -> str:
                 server.login(target.user, target.password)
             refused = _address(server, target)
             confirmed = _transmit(server, mail)
-            with suppress(OSError, DeliveryFailed):  # it has the mail, however it parts, and if our time is up
+            with suppress(OSError, DeliveryFailed):  # already delivered: ignore errors and our own timeout
                 if confirmed:
                     server.quit()
         return _outcome(target, refused, confirmed)
@@ -61,8 +61,8 @@ def send(target: Target, message: Message) -> str:
     except UnicodeEncodeError:
         raise DeliveryFailed("User name and password of a mail server have ASCII characters only.",
                              "Choose another password.") from None  # fmt: skip
-    except (smtplib.SMTPException, ValueError) as error:  # ValueError: what it says in a login is no base64
-        if isinstance(error.__context__, TimeoutError):  # smtplib calls that a closed connection
+    except (smtplib.SMTPException, ValueError) as error:  # ValueError: invalid base64 in an AUTH challenge
+        if isinstance(error.__context__, TimeoutError):  # smtplib reports a timeout as a disconnect
             raise DeliveryFailed(f"{host} port {port} does not answer in time.",
                                  "Is it the right port, and the right protection?") from None  # fmt: skip
         raise DeliveryFailed(f"{host} does not speak SMTP as expected: {said(str(error))}",
@@ -88,28 +88,28 @@ def written(target: Target, message: Message) -> EmailMessage:
 
 
 def _address(server: smtplib.SMTP, target: Target) -> Refusals:
-    """Name sender and recipients, and return who is refused.
+    """Send MAIL FROM and RCPT TO; return the refused recipients.
 
-    Step by step: after a failure of ``send_message`` nobody knows whether the server has the mail.
+    ``send_message`` is avoided because its errors do not show whether the server has the mail.
     """
     server.ehlo_or_helo_if_needed()
     code, words = server.mail(target.sender)
     if code != 250:
         raise smtplib.SMTPSenderRefused(code, words, target.sender)
     refused: Refusals = {}
-    for one in target.recipients:
-        code, words = server.rcpt(one)
+    for recipient in target.recipients:
+        code, words = server.rcpt(recipient)
         if code // 100 != 2:
-            refused[one] = code, words
-        if code == 421 or refused.keys() == set(target.recipients):  # 421: it hangs up
+            refused[recipient] = code, words
+        if code == 421 or refused.keys() == set(target.recipients):  # 421: the server disconnects
             raise smtplib.SMTPRecipientsRefused(refused)
     return refused
 
 
 def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
-    """Send the content; return whether the server has confirmed it, False if it has all of it and says nothing.
+    """Send DATA. Return False if the server received all of it but did not confirm it.
 
-    Such a server delivers it as a rule, so that each further attempt would be one more mail.
+    Such a server usually delivers the mail, so a retry would send a duplicate.
     """
     code, words = server.docmd("DATA")
     if code != 354:
@@ -120,7 +120,7 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
         server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
         try:
             code, words = server.getreply()
-        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # the second: this process's time is up
+        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
             if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
                 raise DeliveryFailed("The mail did not reach the server as a whole.",
                                      "See its log, and whether large packets get there.") from None  # fmt: skip
@@ -131,27 +131,27 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
 
 
 def _unacknowledged(connection: socket.socket) -> bool:
-    """Return whether the kernel still has some of the mail that the other machine has not acknowledged."""
+    """Return whether part of the mail is still in the TCP send queue."""
     return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > ALERT_MOST
 
 
 def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
-    """Return that everybody has it, or raise :class:`PartlyDelivered`."""
-    taken = ", ".join(one for one in target.recipients if one not in refused)
+    """Return the success message, or raise :class:`PartlyDelivered`."""
+    taken = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
     words = (
         f"The mail server has taken it for {taken}." if confirmed else
         f"The mail server got the whole mail for {taken}, but did not confirm it. See its log for whether it went out."
     )  # fmt: skip
     if confirmed and not refused:
         return words
-    for_good = {one: answer for one, answer in refused.items() if answer[0] // 100 != 4}
+    for_good = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
     flaw = f"{'' if confirmed else words} {_not_accepted(for_good)}".strip()
-    later = [one for one in refused if one not in for_good]
+    later = [recipient for recipient in refused if recipient not in for_good]
     raise PartlyDelivered(f"{words} {_not_accepted(refused)}".strip(), flaw, later)
 
 
 class _Patient(smtplib.SMTP):
-    """Waits longer for an answer, also the greeting, than for the connection: a name's next address is tried soon."""
+    """Uses a long timeout for replies and the greeting. The connect timeout stays short, to reach the next address."""
 
     def getreply(self) -> tuple[int, bytes]:
         if self.sock is not None:
@@ -160,7 +160,7 @@ class _Patient(smtplib.SMTP):
 
 
 class _PatientTLS(_Patient, smtplib.SMTP_SSL):
-    """The same with TLS from the start."""
+    """The same with implicit TLS."""
 
 
 def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
@@ -172,7 +172,7 @@ def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
             return _PatientTLS(host, port, HELLO, timeout=STEP_S, context=context)
         server = _Patient(host, port, HELLO, timeout=STEP_S)
         try:
-            server.starttls(context=context)  # raises where it is not offered: never without
+            server.starttls(context=context)  # raises if not offered: never fall back to plain text
         except BaseException:
             server.close()
             raise
@@ -189,7 +189,7 @@ def _words(error: smtplib.SMTPResponseException) -> str:
 def _not_accepted(refused: Refusals) -> str:
     if not refused:
         return ""
-    each = "; ".join(f"{one}: {code} {said(words).rstrip('.')}" for one, (code, words) in refused.items())
+    reasons = "; ".join(f"{address}: {code} {said(words).rstrip('.')}" for address, (code, words) in refused.items())
     for_now = all(code // 100 == 4 for code, _ in refused.values())
     remedy = "If that lasts, see its log." if for_now else "Correct or remove the address."
-    return f"The mail server does not accept {each}. {remedy}"
+    return f"The mail server does not accept {reasons}. {remedy}"

@@ -1,6 +1,6 @@
-"""Syslog: RFC 5424, over UDP (RFC 5426), TCP (RFC 6587, with counted octets) or a Unix socket.
+"""Syslog (RFC 5424) over UDP (RFC 5426), TCP (RFC 6587, octet counting) or a Unix socket.
 
-This machine's own log gets what syslog(3) sends: on ``/dev/log`` journald and rsyslog parse nothing else.
+``/dev/log`` gets the format of syslog(3), the only one that journald and rsyslog parse there.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from .message import Message, Notice
 _FACILITY = 3 * 8
 _SEVERITY = {"critical": 2, "warning": 4, "info": 6}
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-#: This machine's own log, or a link to it.
+#: The local log socket, possibly a symlink.
 LOCAL_LOG = "/dev/log"
-#: What every receiver takes over UDP, bytes (RFC 5424, 6.1: it should take 2048).
+#: Maximum message size, bytes (RFC 5424, section 6.1).
 LONGEST = 2048
 
 
 def send(target: Target, message: Message) -> str:
-    """Send each news of a message, and return what is known of it.
+    """Send each notice of a message, and return the result as a sentence.
 
     :raises DeliveryFailed: it could not be sent.
     """
     transport, host, port = syslog_server(target)
     local = transport == "unix" and os.path.realpath(host) == os.path.realpath(LOCAL_LOG)
-    lines = [written_locally(one) if local else written(one, message.gateway) for one in message.news]
+    lines = [written_locally(notice) if local else written(notice, message.gateway) for notice in message.news]
     try:
         if transport == "unix":
             _send_there(host, lines)
@@ -46,31 +46,31 @@ def send(target: Target, message: Message) -> str:
                 return f"{host} has taken it."
             connection.settimeout(0.2)
             with suppress(TimeoutError):
-                connection.recv(1)  # nobody answers, but the machine may say that nobody listens there
+                connection.recv(1)  # only to detect an ICMP "port unreachable"
     except OSError as error:
         raise failure(error, host, port) from None
     return "It was sent. Over UDP nobody says whether it has arrived: look at the receiver."
 
 
-def written(news: Notice, gateway: str) -> bytes:
-    """Return one message of the protocol."""
-    at, host, key = _word(news.at, 32), _word(gateway, 255), _word(news.key, 32)
-    head = f"<{_priority(news)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _short(f"{head}\ufeff{message.line(news)}")
+def written(notice: Notice, gateway: str) -> bytes:
+    """Format a notice as in RFC 5424."""
+    at, host, key = _word(notice.at, 32), _word(gateway, 255), _word(notice.key, 32)
+    head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
+    return _short(f"{head}\ufeff{message.line(notice)}")
 
 
-def written_locally(news: Notice) -> bytes:
-    """Return one message as the C library writes it for this machine's own log, in local time."""
+def written_locally(notice: Notice) -> bytes:
+    """Format a notice like syslog(3), in local time."""
     try:
-        at = datetime.fromisoformat(news.at).astimezone()
-    except (ValueError, OverflowError):  # of another gateway
+        at = datetime.fromisoformat(notice.at).astimezone()
+    except (ValueError, OverflowError):  # an invalid time from the peer
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
-    return _short(f"<{_priority(news)}>{moment} hsmx-cluster[{os.getpid()}]: {message.line(news)}")
+    return _short(f"<{_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.line(notice)}")
 
 
-def _priority(news: Notice) -> int:
-    return _FACILITY + (_SEVERITY["info"] if news.kind == "over" else _SEVERITY[news.severity])
+def _priority(notice: Notice) -> int:
+    return _FACILITY + (_SEVERITY["info"] if notice.kind == "over" else _SEVERITY[notice.severity])
 
 
 def _short(text: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Webhooks: an HTTP POST of JSON, signed. Redirects are not followed, and no proxy is asked."""
+"""Webhooks: a signed HTTP POST of JSON, without redirects or proxies."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, failure, said, trusting
 from .message import Message
 
-#: Of an answer that much is read, bytes.
+#: Maximum number of response bytes to read.
 ANSWER_READ = 4096
 
 
 def send(target: Target, message: Message) -> str:
-    """Send a message and return the server's answer.
+    """Send a message and return the server's reply.
 
-    :raises DeliveryFailed: it was not taken.
+    :raises DeliveryFailed: it was not accepted.
     """
     url = webhook(target)
     host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
@@ -43,17 +43,17 @@ def send(target: Target, message: Message) -> str:
                              "Is it the right port?") from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
-    told = f"{answer.status} {said(answer.reason)}"
+    status = f"{answer.status} {said(answer.reason)}"
     if 300 <= answer.status < 400:
-        raise DeliveryFailed(f"{host} wants us to go elsewhere ({told}); redirects are not followed.",
+        raise DeliveryFailed(f"{host} wants us to go elsewhere ({status}); redirects are not followed.",
                              "Enter the final address.")  # fmt: skip
     if not 200 <= answer.status < 300:
-        raise DeliveryFailed(f"{host} answered {told}{f': {text}' if text else ''}", "See the receiver's log.")
-    return f"{host} answered {told}{f': {text}' if text else ''}"
+        raise DeliveryFailed(f"{host} answered {status}{f': {text}' if text else ''}", "See the receiver's log.")
+    return f"{host} answered {status}{f': {text}' if text else ''}"
 
 
 def content(message: Message) -> dict[str, Any]:
-    """Return what is sent, before it is JSON."""
+    """Return the payload."""
     return {
         "version": 1,
         "cluster": message.cluster,
@@ -64,18 +64,16 @@ def content(message: Message) -> dict[str, Any]:
         "text": notify_message.body(message),
         "dropped": message.dropped,
         "news": [
-            {"id": one.id, "state": one.kind, "key": one.key, "alarm": one.ident, "gateway": one.gateway,
-             "severity": one.severity, "text": one.text, "remedy": one.remedy, "at": one.at, "times": one.times}
-            for one in message.news
+            {"id": notice.id, "state": notice.kind, "key": notice.key, "alarm": notice.ident, "gateway": notice.gateway,
+             "severity": notice.severity, "text": notice.text, "remedy": notice.remedy, "at": notice.at,
+             "times": notice.times}
+            for notice in message.news
         ],
     }  # fmt: skip
 
 
 def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
-    """Return the headers.
-
-    :param now: seconds since 1970; it is signed too, so that a receiver can refuse what was recorded.
-    """
+    """Return the headers. The Unix time ``now`` is signed too, so that a receiver can reject replays."""
     found = {"Content-Type": "application/json", "User-Agent": "hsmx-cluster", "X-HSMX-Timestamp": str(now)}
     if target.password:
         signature = hmac.new(target.password.encode(), f"{now}.".encode() + payload, hashlib.sha256).hexdigest()
@@ -84,10 +82,10 @@ def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
 
 
 def _text(answer: http.client.HTTPResponse) -> str:
-    """Return the body, if it comes: the status alone says whether the message was taken."""
+    """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
         return said(read_body(answer, ANSWER_READ))
-    except (OSError, http.client.HTTPException, DeliveryFailed):  # the last: this process's time is up
+    except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
         return ""
 
 

@@ -1,6 +1,6 @@
-"""``python -m flask_hsmx_cluster.renewal``: look at one certificate and end. The agent, which has no TLS, starts it.
+"""Fetches one certificate and exits. A separate process, because the agent does not load TLS.
 
-A line of JSON comes in (``host``, ``port``) and one goes out (``certificate``, or ``problem``).
+Reads a line of JSON (``host``, ``port``) and writes one (``certificate`` or ``problem``).
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from .. import logs
 from ..errors import ClusterError
 from .probe import look
 
-#: What a server's answer may take of the memory, bytes.
+#: Address space limit against oversized replies, bytes.
 MEMORY = 512 * 1024 * 1024
-#: Longest time for all of it, s.
+#: Total timeout.
 ALL_S = 5
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
-    """Look, and return what was seen."""
+    """Return the certificate or the problem."""
     try:
         return {"certificate": look(request["host"], request["port"]).as_dict()}
     except ClusterError as error:

@@ -1,7 +1,6 @@
-"""Reads from the wire which certificate a server shows. Only for a process of its own: the agent has no TLS.
+"""Fetches the certificate that a server presents. It loads TLS, so the agent must not import it.
 
-It is not asked whether somebody vouches for it: that is the browsers' business. That the server has the key to it, TLS
-itself makes sure of.
+Verifying the chain is left to browsers. The handshake proves that the server has the private key.
 """
 
 from __future__ import annotations
@@ -17,31 +16,28 @@ from ..errors import ClusterError
 from ..http_tls import why_failed
 from .certificate import MOST_CHARACTERS, MOST_NAMES, Certificate
 
-#: Longest wait for one step of the conversation, s.
+#: Timeout of each socket operation.
 STEP_S = 3.0
 #: OpenSSL's option for servers without RFC 5746; :mod:`ssl` names it from Python 3.12 on.
 _LEGACY_SERVER_CONNECT = 0x4
 
 
-#: What :mod:`cryptography` raises for content that it does not know.
+#: Raised by :mod:`cryptography` for unsupported content.
 _UNREADABLE = (ValueError, TypeError, x509.DuplicateExtension, x509.InvalidVersion, x509.UnsupportedGeneralNameType)
 
 
 class NotSeen(ClusterError):
-    """No certificate was seen."""
+    """No certificate could be read."""
 
     code = "not_seen"
 
 
 def look(host: str, port: int) -> Certificate:
-    """Return the certificate that is shown there.
-
-    :raises NotSeen: there is none.
-    """
+    """Return the server's certificate, or raise :class:`NotSeen`."""
     where = f"{host} port {port}"
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    # An old server is to be seen, too: nothing is sent to it.
+    # Legacy TLS is safe here, since no data is sent.
     context.set_ciphers("ALL:!aNULL:@SECLEVEL=0")
     context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
     context.options |= _LEGACY_SERVER_CONNECT
@@ -65,11 +61,7 @@ def look(host: str, port: int) -> Certificate:
 
 
 def parse(content: bytes) -> Certificate:
-    """Return what a certificate says.
-
-    :param content: DER.
-    :raises NotSeen: it cannot be read.
-    """
+    """Parse a DER certificate, or raise :class:`NotSeen`."""
     try:
         found = x509.load_der_x509_certificate(content)
         return Certificate(
@@ -84,10 +76,10 @@ def _names(found: x509.Certificate) -> tuple[str, ...]:
     try:
         names = found.extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
         assert isinstance(names, x509.SubjectAlternativeName)
-        texts = [str(one.value) for one in names if isinstance(one, x509.DNSName | x509.IPAddress)]
+        texts = [str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
     except x509.ExtensionNotFound:
         texts = []
-    texts = texts or [str(one.value) for one in found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    texts = texts or [str(name.value) for name in found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     return tuple(dict.fromkeys(map(_clean, texts[:MOST_NAMES])))
 
 
