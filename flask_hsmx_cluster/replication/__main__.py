@@ -1,4 +1,4 @@
-"""``python -m flask_hsmx_cluster.replication``: the replicator."""
+"""Entry point of the replication worker."""
 
 from .worker import main
 

@@ -1,7 +1,7 @@
-"""Who may come in: the other gateway from its link addresses, by TLS with pinned certificates; nobody else.
+"""Database access for the peer: only from its link addresses, over TLS with pinned certificates.
 
-One block at the head of ``pg_hba.conf`` is ours. PostgreSQL takes the first line that matches, so nothing that
-stands below it can open what it closes, and it closes nothing but our roles.
+The cluster manages one block at the top of ``pg_hba.conf``. The first matching line wins, so later lines cannot
+override it. It only affects the cluster's roles.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from .row_sql import identifiers
 
 #: The other gateway's certificate, in the data directory.
 PEER_CERTIFICATE = "hsmx_cluster_peer.crt"
-#: Most addresses that a peer has: two links, each perhaps with IPv4 and IPv6, and those of a change under way.
+#: Enough for two links with IPv4 and IPv6, during an address change.
 MAX_ADDRESSES = 8
 MAX_CERTIFICATE = 16 * 1024
 
 _BEGIN = b"# hsmx_cluster: begin. Kept by the cluster, do not edit. It must stay at the head of this file."
 _END = b"# hsmx_cluster: end."
 _LOCK = 0x68736D78  # "hsmx": one writer at a time
-#: A file that cannot exist. If nothing is stated, libpq looks into ``~/.postgresql``, and gives up if it may not.
+#: A path that cannot exist. By default libpq reads ``~/.postgresql``, and fails if access is denied.
 _NO_FILE = "/dev/null/none"
 
 Address = IPv4Address | IPv6Address
@@ -67,9 +67,9 @@ class _Rule:
 
 
 def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
-    """Return IP addresses of single machines, each once, in order.
+    """Parse unicast addresses, removing duplicates and keeping the order.
 
-    :raises RequestRefused: one of them is none, or there are too many.
+    :raises RequestRefused: an address is invalid, or there are too many.
     """
     found: dict[Address, None] = {}
     for text in addresses:
@@ -87,9 +87,9 @@ def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
 
 
 def checked_database(name: str) -> str:
-    """Return a database's name if it can stand in ``pg_hba.conf`` and mean only itself.
+    """Validate that a database name is safe to write into ``pg_hba.conf``.
 
-    :raises RequestRefused: it cannot.
+    :raises RequestRefused: it is not.
     """
     if not re.fullmatch(r"\w[\w .$-]*", name) or len(name.encode()) > 63:
         raise RequestRefused(
@@ -103,14 +103,11 @@ def checked_database(name: str) -> str:
 
 
 def set_access(connection: Connection, peer_addresses: Sequence[str], *, password: str = "") -> None:
-    """Let the other gateway into the connection's database, from these addresses only.
+    """Admit the peer to the connected database from these addresses only, and end its other sessions.
 
-    Its sessions from other addresses end.
-
-    :param peer_addresses: its own addresses on the links.
-    :param password: a new one for its role; empty: unchanged.
-    :raises RequestRefused: an address or the database's name cannot be used, or ``pg_hba.conf`` is not in order.
-    :raises DatabaseFailure: the server refused; who may come in is then unchanged.
+    :param password: a new password for its role; empty keeps the current one.
+    :raises RequestRefused: an address, the database's name or ``pg_hba.conf`` is invalid.
+    :raises DatabaseFailure: the server refused; access is unchanged.
     """
     allowed = checked_addresses(peer_addresses)
     if not allowed:
@@ -122,7 +119,7 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
 
 
 def drop_access(connection: Connection) -> None:
-    """Let the other gateway in no more: no address, no password, no session.
+    """Revoke the peer's addresses and password, and end its sessions.
 
     :raises DatabaseFailure: the server refused.
     """
@@ -144,10 +141,9 @@ def present_access(connection: Connection) -> tuple[Address, ...] | None:
 
 
 def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
-    """Write the block for the connection's database, and return whether anything had to be changed.
+    """Write the block for the connected database; return whether it changed.
 
-    What the server makes of the file is read back before it is put into force; if it is not exactly what was
-    meant, the old file is put back.
+    The server's parsed rules are checked before the reload. If they differ, the old file is restored.
     """
     database = checked_database(connection.info.dbname)
     rules = list(_rules(database, allowed))
@@ -155,12 +151,12 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
         connection.execute("SELECT pg_advisory_lock(%s)", (_LOCK,))
     try:
         path, old = _hba(connection)
-        _block, rest = _split(old)
+        block, rest = _split(old)
         lines = [_BEGIN, *(rule.line().encode() for rule in rules), _END]
         new = b"\n".join(lines) + b"\n" + rest
         changed = new != old
         if changed:
-            if not _block and (wrong := _error(connection)):
+            if not block and (wrong := _error(connection)):
                 raise RequestRefused(f"pg_hba.conf has an error: {wrong}", "Correct it, and try again.")
             write_file(connection, path, new)
         if wrong := _error(connection) or _difference(connection, rules):
@@ -193,7 +189,7 @@ def remove_access(connection: Connection) -> bool:
 
 
 def _rules(database: str, allowed: Sequence[Address]) -> Iterator[_Rule]:
-    # "all" does not mean replication connections of the physical kind.
+    # "all" does not match physical replication connections.
     every = ("all", "replication")
     yield _Rule("local", (database,), AGENT_ROLE, "", "scram-sha-256")
     for address in allowed:
@@ -254,11 +250,11 @@ def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
         )
 
 
-# ---- rights and secrets ----
+# ---- privileges and secrets ----
 
 
 def set_password(connection: Connection, role: str, password: str) -> None:
-    """Give a role a password. The server and its log see only what SCRAM derives from it."""
+    """Set a role's password. The server and its log only see the SCRAM verifier."""
     with failures(f"The password of {role} cannot be set"), connection.transaction():
         connection.execute("SET LOCAL log_statement = 'none'")
         connection.execute("SET LOCAL log_min_duration_statement = -1")
@@ -269,38 +265,40 @@ def set_password(connection: Connection, role: str, password: str) -> None:
 
 
 def grant_shared(connection: Connection) -> None:
-    """Let the other gateway read what is published, and what of it is in quarantine or still to be replaced, strike off
-    the latter once both have the same, and note how far it has come; nothing else, in the connection's database.
+    """Reset the peer's privileges in the connected database.
+
+    It may read published data, the quarantine and dirty keys, delete dirty keys after a resync, and record its
+    position.
     """
     peer = sql.Identifier(PEER_ROLE)
     with failures("The other gateway cannot be given the right to read"), connection.transaction():
         connection.execute(sql.SQL("DROP OWNED BY {}").format(peer))
         _grant_connect(connection, PEER_ROLE)
         tables = shared_tables(connection, PUBLICATIONS).values()
-        rights = [(sql.SQL("SELECT ({})" if each.local else "SELECT").format(identifiers(each.columns)),
-                   each.identifier) for each in tables]
+        rights = [(sql.SQL("SELECT ({})" if table.local else "SELECT").format(identifiers(table.columns)),
+                   table.identifier) for table in tables]
         if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
             rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _OF_PEER.items()]
         for right, table in rights:
             connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(right, table, peer))
-        types = [each.every[name].type.base for each in tables for name in each.key]
-        named = connection.execute(_NAMED, {"tables": [each.oid for each in tables], "types": types}).fetchall()
+        types = [table.every[name].type.base for table in tables for name in table.key]
+        named = connection.execute(_NAMED, {"tables": [table.oid for table in tables], "types": types}).fetchall()
         for (right,) in named:
             connection.execute(sql.SQL("GRANT {} TO {}").format(sql.SQL(right), peer))
 
 
 def _grant_connect(connection: Connection, role: str) -> None:
-    """A host may take this right from PUBLIC at any time."""
+    """Grant CONNECT explicitly, since the host may revoke it from PUBLIC."""
     connection.execute(sql.SQL("GRANT CONNECT ON DATABASE {} TO {}").format(
         sql.Identifier(connection.info.dbname), sql.Identifier(role)))
 
 
 def give_to_apply_role(connection: Connection, subscription: str) -> None:
-    """Let a subscription, in the transaction that makes it, be of a role that may write shared tables and nothing else.
+    """Transfer a subscription to the role that may only write shared tables. Call this in the creating transaction.
 
-    PostgreSQL 15 lets only a superuser own one at that moment; nobody sees that the role is one meanwhile.
+    PostgreSQL 15 requires the new owner to be a superuser. The temporary promotion is never visible to other sessions.
 
-    :raises DatabaseFailure: there is no such role.
+    :raises DatabaseFailure: the role does not exist.
     """
     role = sql.Identifier(APPLY_ROLE)
     with failures("The subscription cannot be given to the role that applies"):
@@ -311,7 +309,7 @@ def give_to_apply_role(connection: Connection, subscription: str) -> None:
 
 
 def grant_apply(connection: Connection) -> None:
-    """Grant what applying needs on shared tables, their partitions, and the sequences of columns that do not travel."""
+    """Grant the apply role access to shared tables, their partitions and the sequences of local columns."""
     role, publications = sql.Identifier(APPLY_ROLE), list(PUBLICATIONS)
     _grant_connect(connection, APPLY_ROLE)
     for kind, schema, name in connection.execute(_APPLIED, (publications, APPLY_ROLE)).fetchall():
@@ -321,7 +319,7 @@ def grant_apply(connection: Connection) -> None:
 
 
 def pin_certificate(connection: Connection, pem: str) -> str:
-    """Keep the other gateway's certificate where the server finds it, and return the path for ``sslrootcert``.
+    """Store the peer's certificate in the data directory, and return the path for ``sslrootcert``.
 
     :raises RequestRefused: it is not exactly one certificate.
     """
@@ -332,9 +330,9 @@ def pin_certificate(connection: Connection, pem: str) -> str:
     return path
 
 
-@lru_cache(maxsize=4)  # each is kept open for good: a certificate changes seldom
+@lru_cache(maxsize=4)  # descriptors are never closed; certificates rarely change
 def pin_here(pem: str) -> str:
-    """Return a path by which this process, and nobody else, reads a certificate."""
+    """Return a path to the certificate that is private to this process."""
     descriptor = file_io.create("peer-certificate")
     os.write(descriptor, pem.encode())
     return f"/proc/self/fd/{descriptor}"
@@ -349,21 +347,21 @@ def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, 
     found = checked_addresses(addresses)
     return make_conninfo(
         host=",".join(map(str, found)), port=port, dbname=database, user=PEER_ROLE, password=password,
-        # A subscription heeds no connect_timeout: without the second one a dead link would hold it for minutes.
+        # Subscriptions ignore connect_timeout. Without tcp_user_timeout, a dead link blocks them for minutes.
         connect_timeout=CONNECT_TIMEOUT_S, tcp_user_timeout=CONNECT_TIMEOUT_S * 1000,
-        # Who waits for an answer sends nothing: only these tell that the other machine has lost its power.
+        # A waiting client sends nothing, so only keepalives detect that the peer has lost power.
         keepalives_idle=5, keepalives_interval=1, keepalives_count=3,
         sslmode="verify-ca", sslrootcert=certificate, channel_binding="require",
         sslcert=_NO_FILE, sslkey=_NO_FILE, sslcrl=_NO_FILE, passfile=_NO_FILE, gssencmode="disable",
     )
 
 
-#: What the other gateway may do with our own tables.
+#: The peer's privileges on the cluster's tables.
 _OF_PEER = {
     "dirty_key": "SELECT, DELETE", "followed": "SELECT", "life": "SELECT, UPDATE (follower_lsn)",
     "quarantine": "SELECT",
 }  # fmt: skip
-#: What it needs to name tables, and to compare their keys.
+#: Privileges that the peer needs to reference tables and compare their keys.
 _NAMED = b"""
     WITH type AS (SELECT * FROM pg_type WHERE oid = ANY(%(types)s::regtype[])
                   AND typnamespace <> 'pg_catalog'::regnamespace)
@@ -372,7 +370,7 @@ _NAMED = b"""
     UNION SELECT 'EXECUTE ON FUNCTION ' || oprcode::regprocedure FROM type JOIN pg_operator ON oprleft = type.oid
     WHERE oprright = oprleft AND NOT has_function_privilege('public', oprcode, 'EXECUTE')
 """
-#: What an apply worker writes to, or draws numbers from, and has no right to yet.
+#: Tables and sequences on which the apply role still lacks privileges.
 _APPLIED = """
     WITH published AS (
         SELECT DISTINCT format('%%I.%%I', schemaname, tablename)::regclass AS root

@@ -1,7 +1,7 @@
-"""The host's tables as PostgreSQL's catalog has them: columns, types, keys, partitions, constraints.
+"""Reads the host's tables from PostgreSQL's catalog: columns, types, keys, partitions, constraints.
 
-Publishing, first copy, rejoin, comparison, quarantine and the checks all learn about a table here. :mod:`.row_sql`
-makes SQL of it.
+Publications, initial copy, resync, verification, quarantine and checks all use these descriptions. :mod:`.row_sql`
+builds SQL from them.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partiti
 JOIN pg_class c ON c.oid = part.oid JOIN pg_namespace n ON n.oid = c.relnamespace
 ORDER BY w.place, part.level, c.oid
 """
-# A first copy marks indexes as invalid for a while. The one that identifies rows still counts.
+# The initial copy temporarily marks indexes invalid. The identity index still counts.
 _INDEXES: Final = b"""
 SELECT i.indrelid,
        ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
@@ -92,8 +92,6 @@ WHERE pubname = ANY(%s) ORDER BY 1, 2
 """
 
 
-# Columns of the host's tables, and what their types mean for copying and comparing values.
-
 
 @dataclass(frozen=True)
 class Type:
@@ -116,7 +114,7 @@ class Type:
     without_equality: tuple[str, ...]
 
     def operator(self, sign: str) -> sql.Composed:
-        """Return SQL for a comparison operator. The cluster's sessions have no schema of the host's in their path."""
+        """Return a schema-qualified operator, since the cluster's search path excludes the host's schemas."""
         return sql.SQL("OPERATOR({}.{})").format(sql.Identifier(self.operators), sql.SQL(sign))
 
     def cast(self, value: sql.Composable) -> sql.Composed:
@@ -170,11 +168,11 @@ class SchemaMismatch(ClusterError):
 
 @dataclass(frozen=True)
 class Wanted:
-    """A table that is to be described, and what of it is shared.
+    """A table to describe, and its shared part.
 
-    :param columns: those that are replicated; None: all.
-    :param rows: SQL condition of the shared rows; "": all.
-    :param declared: what the host says of it, if that is known.
+    :param columns: the replicated columns; None for all.
+    :param rows: the SQL row filter; "" for all rows.
+    :param declared: the host's declaration, if known.
     """
 
     schema: str
@@ -236,10 +234,7 @@ class Relation:
 
 @dataclass(frozen=True)
 class SharedTable(Relation):
-    """A table of which something is shared.
-
-    :param every: all its columns, by name.
-    """
+    """A fully or partly shared table. ``every`` has all its columns by name."""
 
     partitions: tuple[Relation, ...]
     every: Mapping[str, Column]
@@ -276,8 +271,8 @@ class SharedTable(Relation):
         declared = set(self.wanted.declared.key if self.wanted.declared else ())
         return min(
             filter(self._identifies, self.indexes), default=None,
-            key=lambda one: (not one.immediate, not one.chosen, not one.primary, set(one.columns) != declared,
-                             len(one.columns), one.columns),
+            key=lambda index: (not index.immediate, not index.chosen, not index.primary, set(index.columns) != declared,
+                             len(index.columns), index.columns),
         )  # fmt: skip
 
     @property
@@ -287,12 +282,12 @@ class SharedTable(Relation):
 
     @property
     def by_whole_row(self) -> bool:
-        """Whether PostgreSQL needs a whole row to find it: it accepts no deferrable key."""
+        """Whether it needs ``REPLICA IDENTITY FULL``. PostgreSQL rejects a deferrable key as the identity."""
         return self.key_index is None or not self.key_index.immediate
 
     @cached_property
     def pinned(self) -> tuple[str, ...]:
-        """The replicated columns that cannot be updated row by row: a value may be passing to another row."""
+        """The replicated columns that cannot be updated row by row: a unique value may be moving to another row."""
         indexes = [index for relation in self.relations for index in relation.indexes]
         unique = {name for index in indexes for name in index.columns}
         if not all(index.plain for index in indexes) or any(self.every[name].generated for name in unique):
@@ -300,7 +295,7 @@ class SharedTable(Relation):
         return tuple(name for name in self.columns if name in unique or self.every[name].fixed)
 
     def swapped(self, column: str) -> str:
-        """Return which column of the other gateway holds what this one holds here."""
+        """Return the peer's column that corresponds to a local one."""
         return self.wanted.declared.swapped(column) if self.wanted.declared else column
 
     def _identifies(self, index: Index) -> bool:
@@ -316,7 +311,7 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
     trees: dict[int, list[Relation]] = defaultdict(list)
     with connection.transaction():
         _qualify_names(connection)
-        names = [each.schema for each in wanted], [each.table for each in wanted]
+        names = [table.schema for table in wanted], [table.table for table in wanted]
         relations = connection.execute(_RELATIONS, names).fetchall()
         oids = [row[3] for row in relations]
         for oid, key, *facts in connection.execute(_INDEXES, (oids,)):
@@ -356,18 +351,18 @@ def shared_tables(
 
 
 def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
-    """Return the other gateway's tables as they are here.
+    """Describe the local counterparts of the peer's tables.
 
     :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
     """
-    found = describe(own, [replace(each.wanted, columns=each.columns) for each in tables])
+    found = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
     remedy = "Bring both gateways to the same version of the software; the passive one is migrated first."
-    for each in tables:
-        here = found.get((each.schema, each.name))
+    for remote in tables:
+        here = found.get((remote.schema, remote.name))
         if here is None:
-            raise SchemaMismatch(f"The table {each} is missing here.", remedy)
-        if missing := [column for column in each.columns if column not in here.columns]:
-            raise SchemaMismatch(f"The table {each} has no column {', '.join(missing)} here.", remedy)
+            raise SchemaMismatch(f"The table {remote} is missing here.", remedy)
+        if missing := [column for column in remote.columns if column not in here.columns]:
+            raise SchemaMismatch(f"The table {remote} has no column {', '.join(missing)} here.", remedy)
     return found
 
 
@@ -376,5 +371,5 @@ def _as_first_written(array: re.Match[str]) -> str:
 
 
 def _qualify_names(connection: Connection) -> None:
-    """Let PostgreSQL write types and functions with their schema, in this transaction."""
+    """Make PostgreSQL schema-qualify types and functions in this transaction."""
     connection.execute("SET LOCAL search_path = pg_catalog")

@@ -1,4 +1,4 @@
-"""What ``flask cluster database ...`` does: connects as the system's superuser of PostgreSQL, and calls the rest."""
+"""Implements ``flask cluster database prepare``, ``unprepare`` and ``check``, as PostgreSQL's superuser."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from .prepare import unprepare as unprepare_server
 from .scope import Scope
 from .worker import Replicator
 
-#: Where Debian's PostgreSQL has its Unix sockets, and the system's user that is its superuser.
+#: Debian's socket directory and superuser account.
 SOCKETS = "/var/run/postgresql"
 SUPERUSER = "postgres"
 
 
 def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> Preparation:
-    """Make the server ready and keep the agent's credentials.
+    """Prepare the server and store the agent's credentials.
 
     :param dsn: how a superuser reaches the host's database; None: by the Unix socket.
     :param url: the host's database, as an SQLAlchemy URL.
@@ -45,10 +45,10 @@ def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials
 
 
 def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) -> Removal:
-    """Take back what :func:`prepare` has done.
+    """Undo :func:`prepare`.
 
-    :param force: also if the database still belongs to a cluster, which this gateway then cannot go on with.
-    :raises RequestRefused: it does, and is not to be forced.
+    :param force: proceed even if the database belongs to a cluster, which ends its membership.
+    :raises RequestRefused: it belongs to a cluster, and ``force`` is not set.
     """
     with nullcontext() if dsn else _as_superuser():
         dsn = dsn or local_dsn(url)
@@ -68,9 +68,9 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
 
 
 def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = "") -> list[Finding]:
-    """Return what is missing, be it of the shared tables; nothing is changed.
+    """Check the server and the shared tables without changing anything.
 
-    :param scope: what is shared, in its JSON form; "": nothing is declared.
+    :param scope: the scope as JSON, or "".
     """
     declared = Scope.from_json(scope) if scope else Scope()
     with closing(_superuser(dsn, url)) as connection:
@@ -85,7 +85,7 @@ def _superuser(dsn: str | None, url: str | None) -> Connection:
 
 
 def local_dsn(url: str | None) -> str:
-    """Return how the system's superuser reaches the host's database by the Unix socket.
+    """Return the superuser's DSN for the host's database, over the Unix socket.
 
     :raises ConfigError: the host has no database, or it is not PostgreSQL.
     """
@@ -99,7 +99,7 @@ def local_dsn(url: str | None) -> str:
 
 @contextmanager
 def _as_superuser() -> Iterator[None]:
-    """While connecting, let root be the system's user whom PostgreSQL knows as its superuser."""
+    """If running as root, temporarily switch to the superuser's account for peer authentication."""
     if os.geteuid() != 0:
         yield
         return

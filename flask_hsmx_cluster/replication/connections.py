@@ -1,4 +1,8 @@
-"""Connections to both gateways' PostgreSQL, their errors, and access to the server's files."""
+"""Connections to both gateways' PostgreSQL, their errors, and access to the server's files.
+
+Only the server's account may write its files. They are therefore accessed through a superuser connection, and the
+caller needs no file permissions.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from .names import AGENT_ROLE
 
 _MIGRATE: Final = "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
 _CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
-#: By a pattern of PostgreSQL's message, the first that fits.
+#: Remedies for apply errors, by a pattern of PostgreSQL's message. The first match wins.
 _REMEDIES: Final = {
     _CONFLICT: "A row of the passive gateway is in the way; PostgreSQL's log there names it. Delete it as the user "
                "postgres after SET session_replication_role = replica, or drop an index that only this gateway has.",
@@ -33,42 +37,42 @@ _REMEDIES: Final = {
     "No space left": "Free some space on the disk of the passive gateway's database.",
     "replicated column|target relation|invalid input|out of range|too long for type": _MIGRATE,
 }
-#: Of an error that a worker met, the server logs a line ``ERROR``, then lines with these marks.
+#: In the server's log, an ``ERROR`` line is followed by detail lines with these labels.
 _ERROR: Final = re.compile(r"ERROR:\s+(.+)")
 _BELONGS: Final = re.compile(r"(DETAIL|HINT|QUERY|CONTEXT|STATEMENT):")
 _APPLIES: Final = "processing remote data for replication origin"
 _EXITED: Final = re.compile(r"logical replication .{0,30}\(PID ([0-9]+)\)")
 _TABLE: Final = re.compile(r'target relation "(.{1,130}?)"(?: |$)|COPY (.{1,63}?), line [0-9]')
 Connection = psycopg.Connection[TupleRow]
-#: A database that does not answer a connection by then is down, s.
+#: A database that accepts no connection within this time counts as down.
 CONNECT_TIMEOUT_S = 2
-#: Our own sessions never wait for the other gateway: a commit that does would wait for what we are here to decide.
-#: Nor do they fill the server's log: advancing a slot writes three lines each time.
-#: They are a superuser's: a function in the host's schemas with a name of PostgreSQL's own must never be meant.
+#: Options of the cluster's sessions. Commits are local: these sessions control synchronous commit and must not wait for
+#: it. They run as superuser, so the host's functions must never shadow built-in ones.
 SESSION = (
     "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning "
     "-c search_path=pg_catalog "
-    # Compiling a question about the catalogue takes longer than answering it.
+    # JIT-compiling a catalog query takes longer than running it.
     "-c jit=off "
-    # A limit that the host has set for its own clients would end each attempt to copy a large database.
+    # The host's timeouts would abort every copy of a large database.
     "-c statement_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 "
-    # Nor do the host's other defaults count. Row security is to fail, not to hide rows.
+    # Override the host's other defaults. Row security must raise an error instead of hiding rows.
     r"-c default_transaction_isolation=read\ committed -c default_transaction_read_only=off -c row_security=off "
     "-c standard_conforming_strings=on -c quote_all_identifiers=off -c array_nulls=on -c xmloption=content "
     # With these, both servers write every value as the same text.
     "-c TimeZone=UTC -c DateStyle=ISO,MDY -c IntervalStyle=postgres -c extra_float_digits=1 -c bytea_output=hex "
     "-c xmlbinary=base64 -c lc_monetary=C"
 )
+#: Advancing a slot would log three lines each time.
 QUIET = " -c log_min_messages=fatal"
-#: Parameters of a connection to another machine that is to be given up soon after that one has lost its power.
+#: Connection parameters that quickly detect a peer that has lost power.
 PROMPT: dict[str, Any] = {
     "keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3000,
 }  # fmt: skip
-#: How long a slot or the active gateway's disk may keep a gateway waiting, s.
+#: Timeout for waiting on a slot or on the active gateway's WAL flush.
 SLOT_PATIENCE_S: Final = 15.0
 #: Largest file that is read or written, bytes.
 MAX_BYTES = 1024 * 1024
-# What arrives may end early, when the server is killed: only the whole content ever gets the file's name.
+# The input is truncated if the server is killed, so the checksum is verified before the rename.
 _WRITE = """
 umask 077
 target=$(readlink -f -- "$1")
@@ -84,8 +88,6 @@ sync -- "$(dirname -- "$target")"
 """
 
 
-# Why PostgreSQL cannot store what comes from the other gateway: which table, in its own words, and what to do.
-
 
 def with_table(reason: str, table: str) -> str:
     """Return PostgreSQL's message as one line that names the table."""
@@ -94,12 +96,12 @@ def with_table(reason: str, table: str) -> str:
 
 
 def remedy_for(failure: str) -> str:
-    """Return what to do; "" if the message is not known here."""
+    """Return the remedy for an apply error; "" if it is unknown."""
     return next((remedy for pattern, remedy in _REMEDIES.items() if re.search(pattern, failure)), "")
 
 
 def is_conflict(failure: str) -> bool:
-    """Return whether a row that only this gateway has is in the way."""
+    """Return whether an apply error is a conflict with a local row."""
     return bool(re.match(_CONFLICT, failure))
 
 
@@ -110,13 +112,13 @@ def table_in(context: str) -> str:
 
 
 def failure_in(log: str) -> str:
-    """Return the last failure of a replication worker in a server's log.
+    """Return the last failure of a replication worker in a server log.
 
-    What users wrote is in the log, too: each line is looked at once, whatever is in it.
+    The log also contains user data, so parsing is a single pass whatever the content.
     """
     found = reason = table = prefix = part = ""
     for line in log.split("\n"):
-        if not line.startswith("\t"):  # else it goes on with the line before
+        if not line.startswith("\t"):  # a tab marks a continuation line
             if begins := _ERROR.search(line):
                 reason, table, prefix, part = begins[1], "", line[: begins.start()], "ERROR"
             else:
@@ -124,13 +126,13 @@ def failure_in(log: str) -> str:
         if part == "CONTEXT":
             table = table_in(line) or table
             found = with_table(reason, table) if _APPLIES in line else found
-        elif (ended := _EXITED.search(line)) and f"[{ended[1]}]" in prefix:  # one that copies a new table
+        elif (ended := _EXITED.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
             found = with_table(reason, table)
     return found
 
 
 class DatabaseFailure(ClusterError):
-    """PostgreSQL does not answer, or refused what the cluster asked of it."""
+    """PostgreSQL is unreachable or has rejected a statement."""
 
     code = "database"
 
@@ -149,7 +151,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
             dsn,
             autocommit=True,
             connect_timeout=CONNECT_TIMEOUT_S,
-            client_encoding="UTF8",  # else psycopg gives bytes for the text of a server with the encoding SQL_ASCII
+            client_encoding="UTF8",  # otherwise psycopg returns bytes from a SQL_ASCII server
             application_name=name,
             options=SESSION + (QUIET if quiet else ""),
             **parameters,
@@ -158,12 +160,12 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
 
 @contextmanager
 def failures(what: str) -> Iterator[None]:
-    """Turn errors of the driver into :class:`DatabaseFailure`; passwords of connection strings are not repeated."""
+    """Convert driver errors to :class:`DatabaseFailure`, without leaking passwords from connection strings."""
     try:
         yield
     except psycopg.OperationalError as error:
         line, remedy = _first_line(error), "See whether PostgreSQL runs, and its log."
-        if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # a power cut came amid a change of it
+        if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
             remedy = "Run `flask cluster database prepare` as root on this gateway."
         raise DatabaseFailure(f"{what}: {line}", remedy) from None
     except psycopg.Error as error:
@@ -187,17 +189,15 @@ def _first_line(error: psycopg.Error) -> str:
     return text.strip().splitlines()[0][:200] if text.strip() else type(error).__name__
 
 
-# The two gateways between which data moves when one of them begins to follow the other.
-
 
 @dataclass(frozen=True)
 class Gateways:
-    """The two gateways, and the connections between them.
+    """The connections for an initial copy or resync, all in autocommit mode.
 
-    :param own: this gateway's database, as a superuser, in autocommit mode; ``open_own`` opens another such one.
-    :param peer: the active gateway's, as a role that may read the shared tables and peek at slots, in autocommit mode;
-        ``open_peer`` opens another one, with more of libpq's parameters.
-    :param conninfo: for the subscription: libpq's connection string to the active gateway.
+    :param own: the local database, as superuser; ``open_own`` opens another such connection.
+    :param peer: the active gateway's database, as a role that may read shared tables and peek at slots; ``open_peer``
+        opens another, with extra libpq parameters.
+    :param conninfo: the subscription's connection string to the active gateway.
     """
 
     own: Connection
@@ -211,30 +211,27 @@ class Gateways:
 
 @dataclass(frozen=True)
 class Snapshot:
-    """What the active gateway had at one position of its WAL.
-
-    :param name: for ``SET TRANSACTION SNAPSHOT``.
-    """
+    """An exported snapshot of the active gateway, and its WAL position."""
 
     position: str
     name: str
 
     def enter(self, peer: Connection) -> None:
-        """Let the transaction that ``peer`` has just begun see it."""
+        """Import the snapshot into the transaction that ``peer`` has just begun."""
         peer.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
         peer.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(sql.Literal(self.name)))
 
 
 @contextmanager
 def snapshot(gateways: Gateways, slot: str, patience_s: float) -> Iterator[Snapshot]:
-    """Give a snapshot of the active gateway that can be entered as long as this lasts.
+    """Export a snapshot of the active gateway, valid within the context.
 
-    A temporary slot gives it, and its position. It ends with its connection; streams continue from the slot that was
-    kept, which has all changes behind that position, too.
+    It comes from a temporary slot. Streaming later resumes from the permanent slot, which also has all changes after
+    the snapshot's position.
 
     :param slot: name of the temporary slot.
-    :param patience_s: how long open transactions there are waited for.
-    :raises psycopg.errors.LockNotAvailable: one stays open for longer.
+    :param patience_s: timeout for the peer's open transactions.
+    :raises psycopg.errors.LockNotAvailable: a transaction stayed open for longer.
     """
     deadline = time.monotonic() + patience_s
     parameters: dict[str, Any] = {"replication": "database"}
@@ -253,7 +250,7 @@ def snapshot(gateways: Gateways, slot: str, patience_s: float) -> Iterator[Snaps
 
 
 def wait_for_flush(peer: Connection, position: str) -> None:
-    """A snapshot may show commits that are not on the active gateway's disk yet; it must not lose them later."""
+    """Wait until the peer has flushed its WAL: a snapshot may include commits that a crash could still lose."""
     deadline = time.monotonic() + SLOT_PATIENCE_S
     while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
         if time.monotonic() > deadline:
@@ -261,13 +258,9 @@ def wait_for_flush(peer: Connection, position: str) -> None:
         time.sleep(0.02)
 
 
-# Files of the PostgreSQL server, read and written by the server itself.
-# Only its own user may write them, and the one who asks may be another user, or a process without any right. So a
-# superuser's connection is all that is needed. A file is replaced as a whole or not at all, whatever crashes.
-
 
 def read_file(connection: Connection, path: str) -> bytes | None:
-    """Return the content of a file of the server's machine, None if there is none.
+    """Read a file on the server; None if it does not exist.
 
     :raises DatabaseFailure: the server may not read it.
     :raises RequestRefused: it is larger than :data:`MAX_BYTES`.
@@ -282,13 +275,13 @@ def read_file(connection: Connection, path: str) -> bytes | None:
 
 
 def write_file(connection: Connection, path: str, content: bytes) -> None:
-    """Replace a file of the server's machine; a new one may be read by the server's user only.
+    """Replace a file on the server atomically. A new file is only readable by the server's account.
 
-    The content is in no statement: PostgreSQL's log may keep those, and it may be a private key.
+    The content may be a private key, so it is never part of a statement, which could be logged.
 
-    :param path: absolute; a symbolic link stays, the file that it names is replaced.
-    :raises DatabaseFailure: the server may not write it; the old file is then unchanged.
-    :raises RequestRefused: the path is no plain absolute path, or the content is too large.
+    :param path: absolute. For a symlink, the target is replaced.
+    :raises DatabaseFailure: the write failed; the old file is unchanged.
+    :raises RequestRefused: the path is invalid, or the content is too large.
     """
     if not path.startswith("/") or not path.isprintable():
         raise RequestRefused(f"{path!r:.100} is no absolute path.", "See PostgreSQL's settings.")
@@ -306,13 +299,13 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
 
 
 def remove_file(connection: Connection, path: str) -> bool:
-    """Remove a file of the server's machine, and return whether there was one.
+    """Remove a file on the server; return whether it existed.
 
-    :raises DatabaseFailure: the server may not.
+    :raises DatabaseFailure: the removal failed.
     """
     if read_file(connection, path) is None:
         return False
-    # It reads what it is sent, an empty line: else PostgreSQL may find nobody at the pipe's other end.
+    # The program must consume its input, or PostgreSQL may get a broken pipe.
     program = shlex.join(["sh", "-euc", 'cat >/dev/null; rm -- "$1"', "sh", path])
     with failures(f"PostgreSQL cannot remove {path}"):
         connection.execute(sql.SQL("COPY (SELECT) TO PROGRAM {}").format(sql.Literal(program)))

@@ -1,4 +1,4 @@
-"""What is shared of every table and every field, and why: for a person who wants to look it up."""
+"""The coverage report: which tables and columns are shared, and why."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ FieldKind = Literal["shared", "bulk", "local", "mirrored", "computed"]
 
 @dataclass(frozen=True)
 class FieldCoverage:
-    """What is shared of one column.
+    """The coverage of one column.
 
-    :param kind: as its table, or ``mirrored``, or ``computed``: each gateway computes it from shared columns.
-    :param key: whether it is part of what identifies a row on both gateways.
-    :param why: the reason, unless it is that of the table.
+    :param kind: the table's kind, ``mirrored``, or ``computed`` (by each gateway, from shared columns).
+    :param key: it is part of the replication key.
+    :param why: the reason, if it differs from the table's.
     """
 
     name: str
@@ -33,11 +33,11 @@ class FieldCoverage:
 
 @dataclass(frozen=True)
 class TableCoverage:
-    """What is shared of one table.
+    """The coverage of one table.
 
-    :param declared: False where neither the host nor a rule says anything about the table.
-    :param rows: SQL condition of the shared rows; empty: all of them.
-    :param fields: empty where the table is no model: then all its columns are shared, or none.
+    :param declared: a declaration or a rule applies.
+    :param rows: the SQL row filter; empty for all rows.
+    :param fields: empty for a table without a model, which shares all columns or none.
     """
 
     name: str
@@ -50,10 +50,7 @@ class TableCoverage:
 
 @dataclass(frozen=True)
 class Coverage:
-    """What is shared of a whole database.
-
-    :param replicable: whether the database is one that can be replicated, PostgreSQL.
-    """
+    """The coverage of a database. Only PostgreSQL is ``replicable``."""
 
     replicable: bool
     tables: tuple[TableCoverage, ...]
@@ -61,17 +58,17 @@ class Coverage:
 
     @property
     def counts(self) -> dict[str, int]:
-        """Return how many tables are shared, bulk, local; and not declared."""
+        """Count the shared, bulk, local and undeclared tables."""
         counts = {kind: sum(table.kind == kind for table in self.tables) for kind in ("shared", "bulk", "local")}
         return {**counts, "not_declared": sum(not table.declared for table in self.tables)}
 
     def as_dict(self) -> dict[str, Any]:
-        """Return the form that the command line prints as JSON."""
+        """Serialise for ``--json``."""
         return {**asdict(self), "counts": self.counts}
 
 
 def cover(metadata: MetaData | None, declared: Declared, *, replicable: bool) -> Coverage:
-    """Return what is shared of each table, sorted by name."""
+    """Return the coverage, with tables sorted by name."""
     models = {name_of(table): table for table in metadata.tables.values()} if metadata is not None else {}
     return Coverage(
         replicable, tuple(_table(found, models.get(found.name)) for found in declared.scope.tables), declared.warnings)

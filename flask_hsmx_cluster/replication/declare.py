@@ -1,8 +1,7 @@
-"""From the host's models and declarations to a :class:`~.scope.Scope`, with everything checked that would stop the
-replication later.
+"""Builds and validates a :class:`~.scope.Scope` from the host's models and declarations.
 
-Only SQLAlchemy's metadata is read, never a database. What cannot work is refused with a :class:`ConfigError` that names
-table and field; what may surprise is a warning on the coverage page.
+It only reads SQLAlchemy's metadata, never a database. A declaration that would break replication raises a
+:class:`ConfigError` with table and field. Lesser risks become warnings on the coverage page.
 """
 
 from __future__ import annotations
@@ -27,16 +26,13 @@ _SHORT = (
     types.Boolean, types.Date, types.DateTime, types.Enum, types.Integer, types.Numeric, types.Time, types.Uuid,
     postgresql.CIDR, postgresql.INET, postgresql.MACADDR, postgresql.MACADDR8,
 )  # fmt: skip
-#: Longest text that is taken for short, characters.
+#: Maximum length of a string type that counts as short.
 _SHORT_TEXT = 255
 
 
 @dataclass(frozen=True)
 class Declared:
-    """What the host's declarations amount to.
-
-    :param warnings: what may surprise; ``field`` is the table, or table and column.
-    """
+    """The resolved scope and its warnings. A warning's ``field`` is the table, or table and column."""
 
     scope: Scope
     warnings: tuple[Finding, ...] = ()
@@ -81,7 +77,7 @@ def schema_of(table: Table) -> str:
 
 
 def name_of(table: Table) -> str:
-    """Return a table's schema and name with a dot between them."""
+    """Return ``schema.table``."""
     return f"{schema_of(table)}.{table.name}"
 
 
@@ -94,7 +90,7 @@ def type_text(column: Column[Any]) -> str:
 
 
 def draws_from_sequence(column: Column[Any]) -> bool:
-    """Tell whether the database numbers the rows by this column."""
+    """Return whether the column's values come from a sequence."""
     if column.identity is not None or getattr(column.default, "is_sequence", False):
         return True
     return isinstance(column.table, Table) and column is column.table.autoincrement_column and not column.foreign_keys
@@ -110,9 +106,9 @@ def _full_name(name: object, tables: set[str]) -> str:
 
 
 def _declaration(table: str, found: object) -> Shared | Local:
-    """Return a declaration in the form of an object.
+    """Validate a declaration, and convert a keyword to its object.
 
-    :raises ConfigError: it is neither one of the words nor an object.
+    :raises ConfigError: it is malformed.
     """
     if isinstance(found, str) and found in WORDS:
         return WORDS[found]
@@ -136,7 +132,7 @@ def _declaration(table: str, found: object) -> Shared | Local:
 def _resolve(
     table: Table, registered: Shared | Local | None, rules: tuple[Rule, ...]
 ) -> tuple[Shared | Local, str]:
-    """Return what holds for a table, and why: the host's word first, then the rules; else it is shared."""
+    """Return a table's declaration and the reason. The host's overrides the rules; the default is shared."""
     if INFO in table.info and registered is not None:
         raise ConfigError(f"Table {name_of(table)} is declared by its info and by the scope of the extension.",
                           "Declare it in one place.")
@@ -173,7 +169,7 @@ def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
                                   "Declare the table as Shared(local=(...)).")
         return TableScope(schema, table.name, "local", key=key, why=why)
     local = _local_columns(table, found)
-    pairs = tuple((one, other) for one, other in found.mirrored)
+    pairs = tuple((first, other) for first, other in found.mirrored)
     for field, names in (("key", found.key), ("local", sorted(local)), ("mirrored", sum(pairs, ()))):
         for name in names:
             if name not in _columns(table):
@@ -199,7 +195,7 @@ def _sequences(table: Table) -> Iterator[str]:
 def _second_database(
     elsewhere: Mapping[str, MetaData], left: dict[str, Shared | Local], rules: tuple[Rule, ...]
 ) -> Iterator[Finding]:
-    """Yield the tables of other databases that are not local, and take their declarations from those that are left."""
+    """Yield a finding for each shared table in another database. Removes those databases' tables from ``left``."""
     for bind, metadata in elsewhere.items():
         for table in metadata.tables.values():
             found, why = _resolve(table, left.pop(name_of(table), None), rules)
@@ -212,7 +208,7 @@ def _second_database(
 
 
 def _unknown_table(name: str, found: Shared | Local) -> TableScope:
-    """Return the scope of a table whose columns are not known here."""
+    """Return the scope of a table without a model."""
     schema, table = name.split(".", 1)
     why = declared_why(found)
     if isinstance(found, Local):
@@ -223,7 +219,7 @@ def _unknown_table(name: str, found: Shared | Local) -> TableScope:
     return TableScope(schema, table, "bulk" if found.bulk else "shared", rows=found.rows, key=tuple(found.key), why=why)
 
 
-# ---- what would stop the replication later ----
+# ---- validation ----
 
 
 def _refuse(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
@@ -285,16 +281,16 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
 def _check_mirrored(table: Table, found: TableScope) -> None:
     uniques = set(_unique_sets(table))
     for pair in found.mirrored:
-        one, other = (_columns(table)[name] for name in pair)
-        both = f"{one.name}, {other.name}"
-        if type_text(one) != type_text(other):
-            raise _refuse(table, "mirrored", f"{both} have the types {type_text(one)} and {type_text(other)}.",
+        first, other = (_columns(table)[name] for name in pair)
+        both = f"{first.name}, {other.name}"
+        if type_text(first) != type_text(other):
+            raise _refuse(table, "mirrored", f"{both} have the types {type_text(first)} and {type_text(other)}.",
                           "Give both the same type.")
-        if one.nullable != other.nullable:
+        if first.nullable != other.nullable:
             raise _refuse(table, "mirrored", f"only one of {both} may be empty.", "Make both nullable, or none.")
-        if one.computed is not None or other.computed is not None:
+        if first.computed is not None or other.computed is not None:
             raise _refuse(table, "mirrored", f"{both} are not both stored.", "Do not compute them.")
-        if not _is_short(one.type):
+        if not _is_short(first.type):
             raise _refuse(table, "mirrored", f"{both} may hold long values, which an update does not always carry.",
                           f"Use a type of bounded length, for example String({_SHORT_TEXT}).")
     for names in uniques:
@@ -312,7 +308,7 @@ def _is_short(kind: types.TypeEngine[Any]) -> bool:
 
 
 def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
-    """A shared row of one gateway may collide with a local row of the other: that stops everything behind it."""
+    """Find unique keys on which a shared row could collide with the peer's local row and stop replication."""
     telling = set(condition_columns(found.rows)) if found.rows else set()
     for names in sorted(_unique_sets(table), key=sorted):
         if telling <= names or not names.isdisjoint(found.local):
@@ -334,7 +330,7 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
         try:
             other = scope.find(schema_of(constraint.referred_table), constraint.referred_table.name)
         except NoReferenceError:
-            continue  # to a table that is no model: SQLAlchemy itself will say so
+            continue  # the target has no model; SQLAlchemy reports that
         columns = [column.name for column in constraint.columns]
         if other is None or (found.columns and not set(columns) <= set(found.columns)):
             continue
@@ -369,7 +365,7 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
 
 
 def _same_rows(constraint: ForeignKeyConstraint, found: TableScope, other: TableScope) -> bool:
-    """Tell whether the rows that refer are shared by the same condition as the rows referred to."""
+    """Return whether the referencing and the referenced table have the same row filter."""
     renamed = {element.column.name: element.parent.name for element in constraint.elements}
     telling = condition_columns(other.rows)
     return found.rows == other.rows and all(renamed.get(name) == name for name in telling)

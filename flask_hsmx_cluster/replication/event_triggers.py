@@ -1,7 +1,8 @@
-"""Event triggers that keep guard and publications right through the host's migrations, in the same transaction.
+"""Event triggers that keep the write fence and the publications correct during the host's migrations.
 
-PostgreSQL refuses to alter a column that a publication, a trigger or a replica identity names. So these let go of their
-columns before an ALTER TABLE, and take them again after it. The functions run in the replica role, which fires none.
+PostgreSQL refuses to alter a column that a publication, trigger or replica identity uses. These references are removed
+before an ALTER TABLE and restored after it, in the same transaction. The functions run in the replica role, so they
+fire no further triggers.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ _PUBLISHED: Final = """pg_publication_rel r JOIN pg_publication p ON p.oid = r.p
     AND p.pubname IN ('hsmx_cluster', 'hsmx_cluster_rows', 'hsmx_cluster_bulk')"""
 _HELPER: Final = "RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp"
 _GUARDED: Final = "SELECT tgrelid FROM pg_trigger WHERE tgname ~ '^hsmx_cluster_guard' AND tgtype & 1 = 0"
-#: What stands before a table's name in an ALTER TABLE.
+#: Matches an ALTER TABLE up to the table's name.
 _ALTER: Final = r"""\malter\s+table(\s|/\*.*\*/|--[^\n]*\n|if\s+exists|only)*(("[^"]+"|[^\s."]+)\s*\.\s*)*"?"""
 
-# The tables are no step of the schema, so that a former version can come back.
+# These tables are not a versioned schema step, so that a downgrade stays possible.
 _FUNCTIONS: Final = rf"""
 -- It has rows only within a statement: how a table was before.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (
@@ -281,15 +282,15 @@ _TRIGGERS: Final = {
 
 
 def declare(connection: Connection, scope: Scope) -> None:
-    """Tell the event triggers which columns are declared local."""
+    """Record the declared local columns for the event triggers."""
     connection.execute("DELETE FROM hsmx_cluster.local_column")
-    for each in (each for each in scope.shared() if each.local):
+    for shared in (entry for entry in scope.shared() if entry.local):
         connection.execute("INSERT INTO hsmx_cluster.local_column SELECT %s::regclass, unnest(%s::name[])",
-                           (table(each.schema, each.table).as_string(connection), list(each.local)))
+                           (table(shared.schema, shared.table).as_string(connection), list(shared.local)))
 
 
 def install(connection: Connection) -> None:
-    """Make the event triggers, or bring them up to date. They are dropped with the cluster's schema."""
+    """Create or update the event triggers. They are dropped with the cluster's schema."""
     connection.execute(_FUNCTIONS.encode())
     if not fetch_one(connection, "SELECT 1 FROM pg_trigger WHERE tgfoid = 'hsmx_cluster.on_altered'::regproc"):
         connection.execute(_ALTERED)

@@ -1,4 +1,4 @@
-"""The host's database and models, as found in what it gives the extension."""
+"""Finds the host's database URL and models from the extension's arguments."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ class Models:
 def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     """Return the host's tables.
 
-    :param metadata: what the host has given itself.
-    :param url: of the shared database, if it is configured.
+    :param metadata: the metadata that the host passed explicitly.
+    :param url: the shared database's URL, if configured.
     """
     binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
     if metadata is None:
         bind = None if url else _bind(db)
         found = binds.get(bind) if bind else getattr(db, "metadata", None)
         metadata = found if isinstance(found, MetaData) else _only_base(db)
-    others = {name: each for name, each in binds.items() if each is not metadata and each.tables}
+    others = {name: bound for name, bound in binds.items() if bound is not metadata and bound.tables}
     if not others:
         return Models(metadata)
     place = _place(make_url(url or url_of(db) or ""))
@@ -50,7 +50,7 @@ def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
         parts, metadata = [*filter(None, [metadata]), *same], MetaData()
         for table in (table for part in parts for table in part.tables.values() if table.key not in metadata.tables):
             table.to_metadata(metadata).info = table.info
-    return Models(metadata, {name or "default": each for name, each in others.items()})
+    return Models(metadata, {name or "default": bound for name, bound in others.items()})
 
 
 def _place(url: URL) -> tuple[object, ...]:
@@ -60,7 +60,7 @@ def _place(url: URL) -> tuple[object, ...]:
 
 
 def _only_base(db: Any) -> MetaData | None:
-    """Return the tables of the one declarative base that is there. Flask-SQLAlchemy-Lite itself knows no models."""
+    """Return the metadata of the only declarative base. Flask-SQLAlchemy-Lite does not track models."""
     if not hasattr(type(db), "engines"):
         return None
     from sqlalchemy.orm import DeclarativeBase, DeclarativeBaseNoMeta
@@ -73,7 +73,7 @@ def _only_base(db: Any) -> MetaData | None:
 
 
 def hide_from_alembic(*_sender: object) -> None:
-    """Keep Alembic from proposing to drop the cluster's tables. An app that has not loaded it does not pay for it."""
+    """Keep Alembic's autogenerate from dropping the cluster's tables. Does nothing unless it is already imported."""
     if "alembic.autogenerate" in sys.modules:
         _register_comparator()
 
@@ -85,7 +85,7 @@ def _register_comparator() -> None:
     def leave_out(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
         ours = {name for name in schemas if _OUR_SCHEMAS.fullmatch(name or "")}
         schemas -= ours  # Alembic 1.18 and later compare tables after this, earlier ones before
-        upgrade.ops[:] = [each for each in upgrade.ops if getattr(each, "schema", None) not in ours]
+        upgrade.ops[:] = [operation for operation in upgrade.ops if getattr(operation, "schema", None) not in ours]
 
     comparators.dispatch_for("schema")(leave_out)
 
@@ -114,7 +114,7 @@ def url_of(db: Any) -> str | None:
 
 
 def _bind(db: Any) -> str | None:
-    """Return which of Flask-SQLAlchemy's databases is meant, if there is no default one: the only one.
+    """Return Flask-SQLAlchemy's only bind if there is no default database.
 
     :raises ConfigError: there are several.
     """

@@ -1,8 +1,7 @@
-"""PostgreSQL's logical replication messages, protocol version 1, as its plugin ``pgoutput`` writes them.
+"""A decoder of PostgreSQL's logical replication messages (``pgoutput``, protocol version 1), without I/O.
 
-Pure: bytes in, messages out. Every length is checked against the data that is there before it is used, and a message
-must be used up to its last byte, so what is malformed raises :class:`MalformedMessage` and never anything else.
-Values are the text that the type's output function gives. The names of the messages are those of PostgreSQL's manual.
+Every length is checked and trailing bytes are rejected. Malformed input only ever raises :class:`MalformedMessage`.
+Values are in text format. Messages are named as in PostgreSQL's manual.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _MESSAGE: Final = struct.Struct(">BQ")
 
 
 class MalformedMessage(ClusterError):
-    """A message of the replication protocol is not what the protocol says."""
+    """A message violates the replication protocol."""
 
     code: ClassVar[str] = "replication_protocol"
 
@@ -49,7 +48,7 @@ class MalformedMessage(ClusterError):
 
 
 class Unchanged(Enum):
-    """The value of a large column that an update left as it was; PostgreSQL does not send it."""
+    """An unchanged TOASTed value, which PostgreSQL omits from an update."""
 
     UNCHANGED = "unchanged"
 
@@ -75,7 +74,7 @@ class Begin:
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """End of a transaction. ``end_lsn`` is the position after it: who has applied it stands there or beyond."""
+    """End of a transaction. A subscriber that has applied it is at or beyond ``end_lsn``."""
 
     commit_lsn: int
     end_lsn: int
@@ -84,7 +83,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The transaction was not made here: it was applied from the origin of this name."""
+    """The transaction was replicated from this origin."""
 
     lsn: int
     name: str
@@ -126,7 +125,7 @@ class Insert:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """``old`` is the former key (other columns NULL) or, with the identity "whole row", the former row; else None."""
+    """``old`` is the previous key (other columns NULL), the previous row with ``REPLICA IDENTITY FULL``, or None."""
 
     relation: Relation
     old: Row | None
@@ -135,7 +134,7 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """``old`` is the key (other columns NULL) or, with the identity "whole row", the row."""
+    """``old`` is the key (other columns NULL), or the row with ``REPLICA IDENTITY FULL``."""
 
     relation: Relation
     old: Row
@@ -150,7 +149,7 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What a host wrote with ``pg_logical_emit_message``."""
+    """A message from ``pg_logical_emit_message``."""
 
     transactional: bool
     lsn: int
@@ -187,10 +186,10 @@ def _moment(microseconds: int) -> datetime:
 
 
 class Decoder:
-    """Decodes the messages of one stream, in order; it remembers the tables that the stream described.
+    """Decodes the messages of one stream in order, and remembers its relations.
 
-    :param wanted: how many columns of a table's rows are of interest; None: all. New rows have no more values then,
-        and what follows in their messages is not looked at. It saves half of the time.
+    :param wanted: returns how many leading columns of a table are needed; None for all. The rest of a new row is
+        neither decoded nor checked, which halves the time.
     """
 
     def __init__(self, wanted: Callable[[Relation], int] | None = None) -> None:
@@ -211,10 +210,10 @@ class Decoder:
         }
 
     def decode(self, data: bytes | memoryview) -> AnyMessage:
-        """Return the message that the bytes are.
+        """Decode one message.
 
-        :param data: psycopg gives ``bytes`` if it is compiled, and a view of them if it is pure Python.
-        :raises MalformedMessage: they are none, or name a table that the stream has not described.
+        :param data: compiled psycopg returns ``bytes``, the pure Python one a memoryview.
+        :raises MalformedMessage: it is invalid or refers to an unknown relation.
         """
         if not data:
             raise MalformedMessage("an empty message")
@@ -230,7 +229,6 @@ class Decoder:
             raise MalformedMessage(f"a message of kind {chr(data[0])} whose text is not UTF-8") from None
 
     def decode_all(self, stream: Iterable[bytes | memoryview]) -> Iterator[AnyMessage]:
-        """Decode the messages one after another."""
         return map(self.decode, stream)
 
     def _known(self, relation_id: int) -> Relation:
@@ -361,7 +359,7 @@ def _column_count(data: bytes, position: int) -> int:
 
 
 def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMNS) -> tuple[Row, int]:
-    """Return one row, or its first values, and the position behind. Nearly all time of decoding is spent here."""
+    """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
         raise MalformedMessage(f"a row of {count} columns for {relation.table} with {len(relation.columns)}")

@@ -1,4 +1,4 @@
-"""Prepares a stock PostgreSQL for two gateways, and takes that back."""
+"""Prepares a stock PostgreSQL for the cluster, and undoes that. Both can be rerun after an interruption."""
 
 from __future__ import annotations
 
@@ -59,26 +59,24 @@ from .requirements import (
     state,
 )
 
-#: In the data directory: by setting, its former value in ``postgresql.auto.conf``, null if it was not in there.
+#: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
 FORMER = "hsmx_cluster_settings.json"
 _PRESENT = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
-#: How long the server may take to read its settings anew, s.
+#: Timeout of a configuration reload.
 RELOAD_TIMEOUT_S = 5.0
-# What each role may do. The agent's rights are explained in docs/database.md.
+# Role attributes. The agent's are explained in docs/database.md.
 _ROLES = {
     AGENT_ROLE: "LOGIN SUPERUSER",
-    # Row security would hide rows from a copy. The log, which it may read anyway, has them all.
+    # Row security would hide rows from a copy. The role can read them in the WAL anyway.
     PEER_ROLE: "LOGIN REPLICATION BYPASSRLS NOSUPERUSER NOCREATEROLE NOCREATEDB",
-    # A worker has to log in, and refuses tables with row security to whom it applies. Clients are let in by nothing.
+    # An apply worker needs LOGIN, and refuses tables whose row security applies to it. pg_hba.conf rejects clients.
     APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
 }
 
 
-# Settings of the PostgreSQL server that the cluster changes by ``ALTER SYSTEM``, and what they were before.
-
 
 def alter(connection: Connection, values: Mapping[str, str]) -> None:
-    """Set settings, and note first what they were."""
+    """Change settings with ``ALTER SYSTEM``, recording their original values first."""
     present, former = _present(connection), _former(connection)
     _note(connection, {**{name: present.get(name) for name in values}, **former})
     for name, value in values.items():
@@ -86,9 +84,9 @@ def alter(connection: Connection, values: Mapping[str, str]) -> None:
 
 
 def restore(connection: Connection) -> dict[str, str]:
-    """Set back what the cluster has changed, and return it: the names, with the values that were in the file.
+    """Restore the original settings, and return the values that were replaced.
 
-    What replication slots of others need to be there when the server starts stays.
+    Settings without which the server would not start with third-party replication slots are kept.
     """
     present, former = _present(connection), _former(connection)
     if former:
@@ -96,7 +94,7 @@ def restore(connection: Connection) -> dict[str, str]:
     kept = (
         {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
     )
-    # Set while the gateway was in a cluster. Empty, it is what leaving has made of it.
+    # Leaving a cluster leaves this empty entry behind.
     if present.get("synchronous_standby_names") == "":
         former["synchronous_standby_names"] = None
     changed = {name: present[name] for name, value in former.items()
@@ -118,7 +116,7 @@ def _former(connection: Connection) -> dict[str, str | None]:
     present = _present(connection)
     if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
         return {}
-    # Version 0.1 has prepared this server and noted nothing: what is as it sets it is taken to be its own.
+    # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
     released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
     return {name: None for name, value in released.items() if present.get(name) == value}
 
@@ -140,7 +138,7 @@ def _set(connection: Connection, name: str, value: str | None) -> None:
 
 @dataclass(frozen=True)
 class Change:
-    """One thing that was changed; ``restart`` if PostgreSQL takes it only when it starts."""
+    """One change. ``restart`` means that it only takes effect after a restart."""
 
     what: str
     before: str
@@ -150,31 +148,28 @@ class Change:
 
 @dataclass(frozen=True)
 class Preparation:
-    """What :func:`prepare` did.
-
-    :param restart: PostgreSQL must be restarted, for a change of now or of before.
-    """
+    """The result of :func:`prepare`. ``restart`` also covers changes still pending from earlier runs."""
 
     changes: tuple[Change, ...]
     restart: bool
     credentials: Credentials = field(repr=False)
 
     def as_dict(self) -> dict[str, Any]:
-        """Return the form of ``--json``: without the credentials."""
+        """Serialise for ``--json``, without the credentials."""
         return {"changes": [asdict(change) for change in self.changes], "restart": self.restart}
 
 
 def prepare(
     connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None
 ) -> Preparation:
-    """Make the server ready, and the connection's database the one that is shared. A second run changes nothing.
+    """Prepare the server to share the connected database. Idempotent.
 
-    :param connection: of a superuser, to the host's database, in autocommit mode.
-    :param listen: own addresses on the links, on which the server shall listen too.
-    :param stored: what an earlier run returned; used on if it still works.
-    :raises ChecksFailed: this server cannot be made ready.
-    :raises RequestRefused: an address or the database's name cannot be used.
-    :raises DatabaseFailure: the server refused; what was changed before stays, a later run goes on.
+    :param connection: a superuser's autocommit connection to the host's database.
+    :param listen: local link addresses to add to ``listen_addresses``.
+    :param stored: earlier credentials, reused if they still work.
+    :raises ChecksFailed: the server is unsuitable.
+    :raises RequestRefused: an address or the database's name is invalid.
+    :raises DatabaseFailure: the server refused; a later run continues from there.
     """
     addresses = checked_addresses(listen)
     database = checked_database(connection.info.dbname)
@@ -192,7 +187,7 @@ def prepare(
 
 
 def bring_up_to_date(connection: Connection) -> None:
-    """Correct what a former version has prepared otherwise. Nothing of it needs a restart."""
+    """Update an older version's preparation. No restart is needed."""
     make_roles(connection, [])
     if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
         alter(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
@@ -207,7 +202,7 @@ def _certificate(connection: Connection, changes: list[Change]) -> str:
     certificate, key = (read_file(connection, path) or b"" for path in paths)
     if not _belong_together(certificate, key):
         certificate, key = new_certificate()
-        # In this order a crash leaves two that do not fit, which the next run sees.
+        # A crash in between leaves a mismatched pair, which the next run detects.
         write_file(connection, paths[1], key)
         write_file(connection, paths[0], certificate)
         changes.append(Change(SERVER_CERTIFICATE, "", "a new one, signed by itself; the other gateway pins it"))
@@ -215,33 +210,31 @@ def _certificate(connection: Connection, changes: list[Change]) -> str:
 
 
 def renew_secrets(connection: Connection, path: Path) -> None:
-    """Give the server another certificate, and the agent another password.
+    """Rotate the server's certificate and the agent's password, which are stored at ``path``.
 
-    Interrupted, it leaves a server without TLS or an agent with a former password; :func:`prepare` mends both.
-
-    :param path: of the credentials.
+    An interruption may leave TLS off or the password outdated; :func:`prepare` repairs both.
     """
     stored = Credentials.load(path)
     if stored is None:
         return
     certificate, key = new_certificate()
     with failures("The database's certificate cannot be renewed"):
-        # The running server goes on with the former one. It would not start with two files that do not fit.
+        # The server would not start with a mismatched pair. While running, it keeps the old certificate.
         alter(connection, {"ssl": "off"})
         write_file(connection, data_file(connection, SERVER_KEY), key)
         write_file(connection, data_file(connection, SERVER_CERTIFICATE), certificate)
         alter(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
-    with connection.transaction():  # a full disk leaves the former one
+    with connection.transaction():  # keeps the old password if the disk is full
         set_password(connection, AGENT_ROLE, password)
         Credentials(make_conninfo(stored.dsn, password=password), certificate.decode()).save(path)
 
 
 def new_certificate() -> tuple[bytes, bytes]:
-    """Return a self-signed certificate and its key, PEM.
+    """Return a self-signed certificate and its key, as PEM.
 
-    It is pinned, not judged by its dates: a gateway whose clock is wrong still reaches the other one.
+    It is pinned and never expires, so a gateway with a wrong clock still reaches its peer.
     """
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hsmx_cluster database")])
@@ -250,7 +243,7 @@ def new_certificate() -> tuple[bytes, bytes]:
         .subject_name(name).issuer_name(name).public_key(key.public_key()).serial_number(x509.random_serial_number())
         .not_valid_before(datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC))
         .not_valid_after(datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC))
-        # It signs nothing but itself: who pins it trusts this one server.
+        # Not a CA, so pinning it trusts only this server.
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .sign(key, SHA256())
     )
@@ -270,13 +263,13 @@ def _belong_together(certificate: bytes, key: bytes) -> bool:
 
 
 def _settings(connection: Connection, listen: Sequence[Address], changes: list[Change]) -> bool:
-    """Set what is not good enough, and return whether the server must be restarted."""
+    """Correct unsuitable settings; return whether a restart is needed."""
     present = configured(connection)
     value, waiting = present["listen_addresses"]
     wanted = [listening(waiting or value, listen), *SETTINGS]
     wrong = [setting for setting in wanted if state(setting, present) == "wrong"]
     alter(connection, {setting.name: setting.value for setting in wrong})
-    changes += (Change(each.name, present[each.name][0], each.value, each.restart) for each in wrong)
+    changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
     states = _reloaded(connection, wanted)
     if refused := [name for name, found in states.items() if found == "wrong"]:
         raise DatabaseFailure(f"PostgreSQL does not take the new value of {', '.join(refused)}.",
@@ -285,7 +278,7 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
 
 
 def _reloaded(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
-    """Let the server read its settings anew, and return how each of them is then."""
+    """Reload the configuration, and return the state of each setting."""
     with failures("PostgreSQL does not read its configuration anew"):
         connection.execute("SELECT pg_reload_conf()")
     deadline = time.monotonic() + RELOAD_TIMEOUT_S
@@ -301,7 +294,7 @@ def _reloaded(connection: Connection, wanted: Sequence[Setting]) -> dict[str, st
 
 
 def make_roles(connection: Connection, changes: list[Change]) -> None:
-    """Make the cluster's roles, or give them the rights that they need."""
+    """Create the cluster's roles, or correct their attributes."""
     right = {
         AGENT_ROLE: "rolcanlogin AND rolsuper",
         PEER_ROLE: "rolcanlogin AND rolreplication AND rolbypassrls AND NOT (rolsuper OR rolcreaterole OR rolcreatedb)",
@@ -346,7 +339,7 @@ def _same(dsn: str, base: dict[str, Any]) -> bool:
     try:
         found = psycopg.conninfo.conninfo_to_dict(dsn)
     except psycopg.Error:
-        return False  # Not ours, whatever it is: it gets a successor.
+        return False  # an invalid DSN is replaced
     return all(str(found.get(key)) == str(value) for key, value in base.items())
 
 
@@ -358,15 +351,15 @@ def _works(dsn: str) -> bool:
     return True
 
 
-# Takes back what :mod:`.prepare` has made of a PostgreSQL server. Interrupted, it is run again.
+# ---- unprepare ----
 
 
 @dataclass(frozen=True)
 class Removal:
-    """What was removed, or set back.
+    """The result of :func:`unprepare`.
 
-    :param kept: schemas with copies of this gateway's former data; they belong to the database's owner now.
-    :param restart: PostgreSQL must be restarted to take its former settings.
+    :param kept: schemas with archived copies, which now belong to the database's owner.
+    :param restart: the original settings need a restart.
     """
 
     removed: tuple[str, ...]
@@ -374,30 +367,30 @@ class Removal:
     restart: bool
 
     def as_dict(self) -> dict[str, Any]:
-        """Return the form of ``--json``."""
+        """Serialise for ``--json``."""
         return asdict(self)
 
 
 def unprepare(connection: Connection) -> Removal:
-    """Remove the cluster's roles, access, settings and certificates. The database is in no cluster any more.
+    """Remove the cluster's roles, access, settings and certificates, after the gateway has left.
 
-    :param connection: of a superuser, to the host's database, in autocommit mode.
-    :raises DatabaseFailure: the server refused; a later run goes on.
+    :param connection: a superuser's autocommit connection to the host's database.
+    :raises DatabaseFailure: the server refused; a later run continues from there.
     """
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_access(connection):
         removed.append("pg_hba.conf")
     removed += (f"{name} = {value}" for name, value in restore(connection).items())
     _wait_for_certificate(connection)
-    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, FORMER):  # the last one tells what is to be set back
+    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, FORMER):  # a rerun needs the last one
         if remove_file(connection, data_file(connection, name)):
             removed.append(name)
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
-    return Removal(tuple(removed), tuple(each.name for each in archived_copies.sets(connection)), restart)
+    return Removal(tuple(removed), tuple(archive.name for archive in archived_copies.sets(connection)), restart)
 
 
 def _drop_role(connection: Connection, role: str) -> bool:
-    """Drop a role with its rights and sessions. Copies of former data, which it owns, go to the database's owner."""
+    """Drop a role and end its sessions. Its archived copies pass to the database's owner."""
     with failures(f"The role {role} cannot be removed"):
         if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
             return False
@@ -415,7 +408,7 @@ def _drop_role(connection: Connection, role: str) -> bool:
 
 
 def _wait_for_certificate(connection: Connection) -> None:
-    """Wait until the server uses its former certificate: without the one that it uses it would not start."""
+    """Wait until the server uses its original certificate. It would not start if the configured one were deleted."""
     with failures("PostgreSQL does not read its configuration anew"):
         connection.execute("SELECT pg_reload_conf()")
         deadline = time.monotonic() + RELOAD_TIMEOUT_S

@@ -1,6 +1,6 @@
-"""Replica identity: how the passive gateway finds the row that an UPDATE or DELETE means.
+"""Sets replica identities, by which the passive gateway finds the row of an UPDATE or DELETE.
 
-A published table without a fitting one refuses both statements on the active gateway. So the cluster sets it.
+Without a suitable one, both statements fail on the active gateway.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CREATE OPERATOR CLASS hsmx_cluster.{name} DEFAULT FOR TYPE {type} USING hash
 
 
 def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
-    """Yield the statements that give tables a fitting replica identity. One that fits stays."""
+    """Yield the statements that replace unsuitable replica identities."""
     incomparable: set[str] = set()
     for table in tables:
         whole_row_works = not left_out(connection, table)
@@ -48,13 +48,13 @@ def changes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[s
 
 
 def reset(connection: Connection) -> None:
-    """Give the tables whose replica identity the cluster has set the default one."""
+    """Reset the replica identities that the cluster has set to the default."""
     if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
         connection.execute(_RESET)
 
 
 def left_out(connection: Connection, table: SharedTable) -> list[str]:
-    """Return the columns because of which PostgreSQL cannot find a row by all its values."""
+    """Return the columns that rule out ``REPLICA IDENTITY FULL``."""
     # An apply worker prefers the primary key to the whole row.
     needed = {name for index in table.indexes if index.primary and index.immediate for name in index.columns}
     strict = connection.info.server_version >= _GENERATED_REFUSED
@@ -73,10 +73,10 @@ def _full(relation: Relation) -> sql.Composable | None:
 
 
 def _by_key(relation: Relation, table: SharedTable) -> sql.Composable | None:
-    fitting = [one for one in relation.indexes
-               if one.columns == table.key and one.unique and one.plain and one.immediate]
-    if not fitting or any(one.chosen for one in fitting):
+    fitting = [index for index in relation.indexes
+               if index.columns == table.key and index.unique and index.plain and index.immediate]
+    if not fitting or any(index.chosen for index in fitting):
         return None
-    if any(one.primary for one in fitting):
+    if any(index.primary for index in fitting):
         return None if relation.identity == "d" else sql.SQL("DEFAULT")
     return sql.SQL("USING INDEX {}").format(sql.Identifier(fitting[0].name))

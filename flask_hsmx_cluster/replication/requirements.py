@@ -1,4 +1,4 @@
-"""What the cluster needs of a PostgreSQL server, and the survey before forming."""
+"""The cluster's requirements of a PostgreSQL server, and the checks for them."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ PREPARE = "Run `flask cluster database prepare` as root on this gateway."
 PROBE_TIMEOUT_S = 1.0
 #: Files in the data directory.
 SERVER_CERTIFICATE, SERVER_KEY = "hsmx_cluster_server.crt", "hsmx_cluster_server.key"
-# "May I speak TLS?" in PostgreSQL's protocol; the answer is one byte, "S" for yes.
+# PostgreSQL's SSLRequest. The reply is "S" if the server supports TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
-#: More are not told: what is told travels in one message of the pairing.
+#: The findings must fit into one pairing message.
 MOST_FINDINGS = 60
-#: A socket of this machine is there, or refuses, at once, s.
+#: A local socket accepts or refuses immediately.
 _CONNECT_MOST_S: Final = 0.2
 _CONFIGURED: Final = b"""
 SELECT current_setting('listen_addresses'),
@@ -45,11 +45,11 @@ _WHY: Final = {
 
 @dataclass(frozen=True)
 class Setting:
-    """One setting of the server.
+    """A required server setting.
 
-    :param value: what prepare sets, as text with a unit.
-    :param fits: whether a present value, as ``pg_settings`` shows it in its base unit, is good enough to stay.
-    :param restart: whether the server takes a new value only when it starts.
+    :param value: the value that ``prepare`` sets, with its unit.
+    :param fits: tests whether a value from ``pg_settings``, in its base unit, is acceptable.
+    :param restart: a change needs a restart.
     """
 
     name: str
@@ -71,9 +71,9 @@ _UNLIMITED = {
     "idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
     "default_transaction_isolation": "read committed",
 }  # fmt: skip
-#: Of the cluster's roles alone; what this version of PostgreSQL does not know is left out. A limit that the host has
-#: set for its own clients would end a long change, which would be begun anew, for ever. So would the server's own
-#: ``wal_sender_timeout``, as the other gateway answers nothing while it applies one: the kernel tells who is gone.
+#: Per-role settings; those unknown to the server are skipped. The host's timeouts would abort and restart a long
+#: transaction endlessly. So would the global ``wal_sender_timeout``, since the peer is silent while it applies one. TCP
+#: keepalives detect a dead peer instead.
 ROLE_SETTINGS = {
     AGENT_ROLE: {"transaction_timeout": "0"},
     PEER_ROLE: {
@@ -83,17 +83,17 @@ ROLE_SETTINGS = {
     # Its errors are read from the log.
     APPLY_ROLE: {"lc_messages": "C", "log_error_verbosity": "default", "xmloption": "content", **_UNLIMITED},
 }  # fmt: skip
-#: A sender is silent while it reads a large transaction of which it publishes nothing. A receiver that gives up then
-#: makes it begin anew, for ever. The kernel tells who is gone.
+#: A sender is silent while it decodes a large unpublished transaction, so a short timeout would restart it endlessly.
+#: TCP keepalives detect a dead peer instead.
 RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 0 < int(present) < 600_000)
 SETTINGS = (
     Setting("wal_level", "logical", _exactly("logical"), restart=True),
-    # A peer that died is noticed after this; also the longest that an apply worker sleeps after a lost connection.
+    # The longest that an apply worker sleeps after a lost connection.
     Setting("wal_retrieve_retry_interval", "100ms", _between(1, 100)),
     Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
     RECEIVER_TIMEOUT,
     Setting("wal_receiver_status_interval", "1s", _between(1, 1)),
-    # What is kept for an absent peer, MB. Without a bound it fills the disk; past it the peer needs a full copy.
+    # WAL kept for an absent peer, MB. Without a limit it fills the disk; beyond it the peer needs a full copy.
     Setting("max_slot_wal_keep_size", "4GB", _between(1024)),
     Setting("max_replication_slots", "20", _between(20), restart=True),
     Setting("max_active_replication_origins", "20", _between(10), restart=True),
@@ -101,9 +101,8 @@ SETTINGS = (
     Setting("max_wal_senders", "20", _between(20), restart=True),
     Setting("max_logical_replication_workers", "16", _between(16), restart=True),
     Setting("max_sync_workers_per_subscription", "4", _between(4)),
-    # A transaction is kept in memory up to this size while it is read from the log, and past it on the disk: commits
-    # that wait for both gateways wait behind that (a change of 500,000 rows: 1.65 s with PostgreSQL's 64 MB, 0.18 s
-    # with this).
+    # Larger transactions spill to disk during decoding, which delays synchronous commits (for 500,000 rows: 1.65 s with
+    # the default of 64 MB, 0.18 s with this).
     Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
     Setting("max_worker_processes", "24", _between(24), restart=True),
     Setting("track_commit_timestamp", "on", _exactly("on"), restart=True),
@@ -114,7 +113,7 @@ SETTINGS = (
 
 
 def listening(present: str, wanted: Sequence[Address]) -> Setting:
-    """Return the setting with which the server listens on addresses, besides those of ``present``."""
+    """Return ``listen_addresses`` with ``wanted`` added to ``present``."""
     entries = [entry.strip() for entry in present.split(",") if entry.strip()]
 
     def missing(value: str) -> list[str]:
@@ -127,7 +126,7 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
 
 
 def configured(connection: Connection) -> dict[str, tuple[str, str]]:
-    """Return, by setting, the value in force (base unit), and the text in the files that waits for a restart."""
+    """Return each setting's effective value (in its base unit) and its value in the configuration files."""
     with failures("PostgreSQL's settings cannot be read"):
         return {name: (value, waiting or "") for name, value, waiting in connection.execute("""
             SELECT s.name, s.setting,
@@ -136,7 +135,7 @@ def configured(connection: Connection) -> dict[str, tuple[str, str]]:
 
 
 def state(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
-    """Return ``good``, ``waits`` (for a restart) or ``wrong``. What this version does not know is good."""
+    """Return ``good``, ``waits`` (for a restart) or ``wrong``. A setting unknown to the server is good."""
     value, waiting = present.get(setting.name, ("", ""))
     if setting.name not in present or _fits(setting, value):
         return "good"
@@ -157,12 +156,12 @@ def check(
     connection: Connection, tables: Sequence[tuple[str, str]] = (), listen: Sequence[Address] = (),
     declared: Scope | None = None,
 ) -> list[Finding]:
-    """Return what keeps this server from being half of two gateways' database. Nothing is changed.
+    """Check whether this server can be part of a cluster, without changing it.
 
-    :param connection: of a superuser, to the host's database.
+    :param connection: a superuser's connection to the host's database.
     :param tables: schema and name of each shared table.
-    :param declared: all that the host declares, if that is known.
-    :param listen: own addresses on the links; only the present machine's own are tried.
+    :param listen: local link addresses to probe.
+    :param declared: the host's scope, if known.
     :raises DatabaseFailure: the server does not answer.
     """
     findings = list(check_server(connection))
@@ -177,7 +176,7 @@ def check(
 
 
 def check_server(connection: Connection) -> Iterator[Finding]:
-    """Yield what no preparation can mend."""
+    """Yield the problems that ``prepare`` cannot fix."""
     with failures("PostgreSQL cannot be asked what it is"):
         name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
@@ -248,7 +247,7 @@ def _roles(connection: Connection) -> Iterator[Finding]:
 
 
 def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
-    """Return, by role and name, which of :data:`ROLE_SETTINGS` the roles that are there lack.
+    """Return role and name of each of :data:`ROLE_SETTINGS` that an existing role lacks.
 
     :raises DatabaseFailure: it cannot be read.
     """
@@ -290,13 +289,11 @@ def _reached(address: Address, port: int) -> Iterator[Finding]:
         yield Finding("database_tls", f"PostgreSQL speaks no TLS on {address}.", PREPARE)
 
 
-# What a gateway tells of its database before it forms a cluster; nothing is changed.
-
 
 def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[str, Any]:
-    """Return what this gateway's database is, what it shares, and what keeps it from being half of two.
+    """Describe the database for the peer before forming a cluster: identity, shared tables and findings.
 
-    :param listen: own addresses on the links.
+    :param listen: local link addresses.
     """
     if findings := list(check_server(connection)):
         return {**_identity(connection), "tables": {}, "shared_bytes": 0, "free_bytes": None,
@@ -326,16 +323,11 @@ def _identity(connection: Connection) -> dict[str, Any]:
         }
 
 
-# Whether PostgreSQL listens on this gateway's addresses on the links. It opens its sockets only when it starts.
-
 
 def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
-    """Yield the addresses of this machine on which the other gateway finds no PostgreSQL, and why.
-
-    :param addresses: own ones on the links.
-    """
+    """Yield a finding for each local link address on which PostgreSQL does not listen. It only binds at start-up."""
     port = connection.info.port
-    for address in checked_addresses([one for one in addresses if _is_free(one, port) and _refuses(one, port)]):
+    for address in checked_addresses([host for host in addresses if _is_free(host, port) and _refuses(host, port)]):
         with failures("It cannot be seen where PostgreSQL listens"):
             present, waiting = connection.execute(_CONFIGURED).fetchone() or ("", None)
         setting = listening(waiting or present, [address])
@@ -348,9 +340,9 @@ def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[
 
 
 def _is_free(address: str, port: int) -> bool:
-    """Return whether nobody listens there. It costs no connection, so it can be asked each second."""
+    """Return whether the port is unbound. This opens no connection, so it can run every second."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # connections that are there do not count
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ignore established connections
         try:
             probe.bind((address, port))
         except OSError as error:
@@ -361,7 +353,7 @@ def _is_free(address: str, port: int) -> bool:
 
 
 def _refuses(address: str, port: int) -> bool:
-    """Return whether a connection is refused: a container's server may listen there by a rule of the firewall."""
+    """Return whether a connection is refused. An unbound port may still be forwarded to a container."""
     try:
         socket.create_connection((address, port), _CONNECT_MOST_S).close()
     except ConnectionRefusedError:

@@ -1,7 +1,6 @@
 """SQL for the rows of a shared table.
 
-Queries and temporary tables call the host's columns ``c0``, ``c1`` and so on. So no name of the host's can collide with
-one of a query's own.
+Queries and temporary tables alias the host's columns as ``c0``, ``c1`` and so on, to avoid name collisions.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ Fields = Sequence[sql.Composable]
 class Rows:
     """The shared rows of one table.
 
-    :param table: as its publisher has it.
-    :param here: as its subscriber has it, if the rows are read there. Mirrored columns are swapped back then.
+    :param table: the publisher's table.
+    :param here: the subscriber's table, if the rows are read there. Mirrored columns are then swapped back.
     """
 
     def __init__(self, table: SharedTable, here: SharedTable | None = None) -> None:
@@ -41,7 +40,7 @@ class Rows:
 
     @property
     def source(self) -> sql.Composed:
-        """SQL for FROM with the shared columns of the shared rows: the other gateway may read no others."""
+        """A subquery of the shared rows and columns. The peer may read no other columns."""
         return sql.SQL("({})").format(self.select(self.table.columns))
 
     def select(self, columns: Sequence[str]) -> sql.Composed:
@@ -63,7 +62,7 @@ class Rows:
         return self.fields(alias, self.table.key)
 
     def renamed(self, values: Fields, columns: Iterable[str]) -> sql.Composed:
-        """Return a select list in which values stand for columns."""
+        """Return a select list that gives values the columns' aliases."""
         return listed(sql.SQL("{} AS {}").format(*pair) for pair in zip(values, self.fields("", columns), strict=True))
 
     def parsed(self, texts: Iterable[sql.Composable]) -> Fields:
@@ -71,34 +70,31 @@ class Rows:
         return [kind.cast(text) for kind, text in zip(self._types, texts, strict=True)]
 
     def keys(self, arrays: Iterable[str | list[str]]) -> sql.Composed:
-        """Return SQL for FROM with keys.
-
-        :param arrays: for each column of the key, its values as text.
-        """
+        """Return a subquery of keys. ``arrays`` has the text values of each key column."""
         return sql.SQL("(SELECT {} FROM unnest({}) AS given ({}))").format(
             self.renamed(self.parsed(self.key("given")), self.table.key),
-            listed(sql.SQL("{}::text[]").format(each) for each in arrays), listed(self.key("")))
+            listed(sql.SQL("{}::text[]").format(array) for array in arrays), listed(self.key("")))
 
-    def same(self, one: Fields, other: Fields) -> sql.Composed:
+    def same(self, first: Fields, other: Fields) -> sql.Composed:
         """Return the condition that two keys are equal."""
-        return sql.SQL(" AND ").join(self._each(one, "=", other))
+        return sql.SQL(" AND ").join(self._each(first, "=", other))
 
-    def ordered(self, one: Fields, sign: str, other: Fields) -> sql.Composable:
+    def ordered(self, first: Fields, sign: str, other: Fields) -> sql.Composable:
         """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
         if len({kind.operators for kind in self._types}) == 1:
             left, right = (listed(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
-                           for key in (one, other))
+                           for key in (first, other))
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
         # A comparison of rows takes all operators from one schema.
-        condition = self._each(one, sign, other)[-1]
-        steps = zip(self._each(one, f"{sign[0]}=", other), self._each(one, sign[0], other), strict=True)
+        condition = self._each(first, sign, other)[-1]
+        steps = zip(self._each(first, f"{sign[0]}=", other), self._each(first, sign[0], other), strict=True)
         for loose, strict in reversed(list(steps)[:-1]):
             condition = sql.SQL("({} AND ({} OR {}))").format(loose, strict, condition)
         return condition
 
-    def _each(self, one: Fields, sign: str, other: Fields) -> list[sql.Composed]:
+    def _each(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
         return [sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
-                for kind, left, right in zip(self._types, one, other, strict=True)]
+                for kind, left, right in zip(self._types, first, other, strict=True)]
 
 
 def listed(parts: Iterable[sql.Composable]) -> sql.Composed:
@@ -128,17 +124,18 @@ def json_object(columns: Sequence[str], values: Fields) -> sql.Composed:
 
 
 def checked_once(there: SharedTable, here: SharedTable) -> list[int]:
-    """Return the relations here whose CHECK constraints may refuse a row that the same ones hold there.
+    """Return the local relations whose CHECK constraints may reject rows that the peer holds under the same ones.
 
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
     """
     passed = {check for relation in there.relations for check in relation.checks}
-    return [one.oid for one in here.relations if not all(one.checks.values()) and passed >= set(one.checks)]
+    return [relation.oid for relation in here.relations
+            if not all(relation.checks.values()) and passed >= set(relation.checks)]
 
 
 @contextmanager
 def unchecked(own: Connection, there: SharedTable, here: SharedTable) -> Iterator[None]:
-    """Store the other gateway's rows without the constraints of :func:`checked_once`. No other session notices."""
+    """Suspend the constraints of :func:`checked_once` while storing the peer's rows. Invisible to other sessions."""
     relations = checked_once(there, here)
     if not relations:
         yield

@@ -1,8 +1,8 @@
-"""How the host declares what is shared, and the rules for tables that it says nothing about.
+"""Declarations of shared and local tables, and the default rules for undeclared ones.
 
-:data:`RULES` says what the HSMX manual says: everything is shared except language, licence, performance, SSL
-certificates, firewall, backups and their settings, and each WAN interface's own addresses. The manual's sentence on
-interfaces can be read otherwise: :func:`rules_where` has both readings.
+:data:`RULES` follows the HSMX manual: everything is shared except language, licence, performance, SSL certificates,
+firewall, backups and their settings, and each WAN interface's own addresses. The manual is ambiguous about interfaces;
+:func:`rules_where` supports both readings.
 """
 
 from __future__ import annotations
@@ -42,35 +42,34 @@ class Local:
     why: str = ""
 
 
-#: What may stand in ``info={"cluster": ...}`` of a table.
+#: The values allowed in a table's ``info={"cluster": ...}``.
 Declaration = Shared | Local | str
 
-#: The words for the simple cases.
+#: Keywords for the simple cases.
 WORDS: dict[str, Shared | Local] = {"shared": Shared(), "bulk": Shared(bulk=True), "local": Local()}
 
 
 @dataclass(frozen=True)
 class Rule:
-    """What holds for tables that the host says nothing about.
+    """A default declaration for undeclared tables.
 
-    :param tables: patterns of table names, separated by spaces; ``*`` stands for anything.
-    :param declaration: what holds for them.
+    :param tables: glob patterns of table names, separated by spaces.
     """
 
     tables: str
     declaration: Shared | Local
 
     def fits(self, table: str) -> bool:
-        """Tell whether a table is meant."""
+        """Return whether a table name matches."""
         return any(fnmatchcase(table.lower(), pattern) for pattern in self.tables.split())
 
 
 
 def rules_where(local: str) -> tuple[Rule, ...]:
-    """Return the rules; the first one that fits a table holds, and a table that none fits is shared.
+    """Return the default rules. The first match wins, and a table without a match is shared.
 
-    :param local: the interfaces whose own addresses belong to one machine, ``wan`` or ``lan``; the other ones' are the
-        same on both gateways. What rides on any of them (virtual IPs, aliases, PPPoE) is shared.
+    :param local: ``wan`` or ``lan``: the interfaces whose own addresses are local. Those of the other kind are shared,
+        and so are all virtual IPs, aliases and PPPoE connections.
     """
     own = f"a {local.upper()} interface's own address belongs to one machine"
     return (
@@ -89,18 +88,18 @@ def rules_where(local: str) -> tuple[Rule, ...]:
     )  # fmt: skip
 
 
-#: What holds unless ``HSMX_CLUSTER_LOCAL_INTERFACES`` says otherwise.
+#: The rules for the default of ``HSMX_CLUSTER_LOCAL_INTERFACES``.
 RULES = rules_where("wan")
 
-#: Why a table is shared that neither the host nor a rule says anything about.
+#: The reason shown for a table without declaration or rule.
 NOT_DECLARED = "not declared: shared"
 
 
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:
-    """Return what holds for a table that the host says nothing about; None: no rule fits, it is shared."""
+    """Return the declaration of the first matching rule, or None."""
     return next((rule.declaration for rule in rules if rule.fits(table)), None)
 
 
 def declared_why(found: Shared | Local) -> str:
-    """Return why a table is shared or not that the host has declared."""
+    """Return the reason shown for a table that the host has declared."""
     return f"declared: {found.why}" if found.why else "declared"

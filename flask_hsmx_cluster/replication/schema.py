@@ -1,4 +1,4 @@
-"""The schema ``hsmx_cluster`` in the host's database: what each gateway keeps there for itself."""
+"""The schema ``hsmx_cluster`` in the host's database: the cluster's tables and the write fence's functions."""
 
 from __future__ import annotations
 
@@ -124,44 +124,42 @@ CREATE UNLOGGED SEQUENCE hsmx_cluster.brake_ms MINVALUE 0;
 CREATE UNLOGGED SEQUENCE hsmx_cluster.brake_until_cs MINVALUE 0;
 """
 
-#: When this server was started, as the lease knows it: a clean restart keeps what is unlogged, and boot time may begin
-#: anew, so a lease ends with the server.
+#: The server's start time. A lease must end with the server: unlogged data survives a clean restart, while boot time
+#: may start again from 0.
 SERVER = """(pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time())
         OPERATOR(pg_catalog.*) 1000000::pg_catalog.float8)::pg_catalog.int8"""
 _UNTIL_CS = "pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_until_cs'::pg_catalog.regclass)"
-# The functions that each write calls are written into each other, and every name in them is qualified instead of a
-# SET search_path: that takes 5 us a call, and more of what the client does next.
+# These expressions run on every write, so they are inlined. All names are qualified, because a SET search_path costs 5
+# us a call and also slows the client's next statement.
 _GRANTED = f"""{_UNTIL_CS} OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _UNHINDERED = """pg_catalog.pg_sequence_last_value('hsmx_cluster.unhindered'::pg_catalog.regclass)
         OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _SAME_SERVER = f"""pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_server'::pg_catalog.regclass)
         OPERATOR(pg_catalog.=) {SERVER}"""
-# Boot time, 1/100 s: the wall clock may be stepped, and a step must not extend a lease (rule 14). Read by a commit it
-# takes some 20 us.
+# Boot time in 1/100 s: a wall-clock step must not extend a lease (hard case ``database_lease``). Reading it costs a
+# commit about 20 us.
 _BOOT_CS = """pg_catalog.replace(pg_catalog.split_part(pg_catalog.pg_read_file('/proc/uptime', 0, 32), ' ', 1), '.', '')
         ::pg_catalog.int8"""
 
 
 _WALL_US = """pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
         OPERATOR(pg_catalog.*) 1000000::pg_catalog.float8"""
-# So a commit is content with the boot time that another one has just read, if more than 250 ms of the same lease were
-# left, and the wall clock says that it was at most 10 ms ago, which is as finely as boot time is told. It would be
-# wrong only if that clock were set back, after 240 ms or more without any commit or a restart of the server, by what
-# has passed since, to 10 ms. Whatever changes the lease forgets the reading (:mod:`.write_fence`); who has read just
-# before
-# keeps one of 10 ms at most, and none at all of a lease that was revoked. Each function that is called here takes a
-# thousandth of a small transaction, so there are few.
+# A commit therefore reuses another commit's reading if more than 250 ms of the lease were left and the reading is at
+# most 10 ms old by the wall clock (the resolution of boot time). This only fails if, after 240 ms or more without a
+# commit or restart, the wall clock is set back by exactly the elapsed time, to within 10 ms. Any change of the lease
+# clears the reading (:mod:`.write_fence`). A concurrent reading lasts at most 10 ms, and never outlives a revocation.
+# Each function call here costs 0.1 % of a small transaction.
 _JUST_SEEN = f"""{_UNHINDERED} AND pg_catalog.abs({_WALL_US}
         OPERATOR(pg_catalog.-)
         pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_seen'::pg_catalog.regclass)::pg_catalog.float8)
         OPERATOR(pg_catalog.<=) 5000::pg_catalog.float8"""
-# That this transaction has left its row is noted in a variable, which a rolled back savepoint sets back as it takes
-# the row away. Who can write shared data could set it, too, and be checked by his statements only.
+# A variable records that the transaction has inserted its commit_check row. Rolling back a savepoint undoes both. A
+# writer could set the variable itself, and would then only be checked per statement.
 _TO_BE_CHECKED = "pg_catalog.current_setting('hsmx_cluster.to_be_checked', true) OPERATOR(pg_catalog.=) 'yes'"
 _WAITS = "pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'on'"
-#: What a client that ends its transaction says, as nearly all do. No function of a client's runs then.
+#: The usual spellings of a commit. No client function is running during these.
 _COMMITS = "ARRAY['COMMIT', 'COMMIT;', 'commit', 'commit;', 'END', 'END;', 'end', 'end;']"
-# Between the words there may be comments.
+# Matches PREPARE TRANSACTION, even with comments between the words.
 _PREPARES = r"(^|;|\*/|\n)\s*prepare(\s|/\*.*\*/|--[^\n]*\n)+transaction\M"
 _FUNCTIONS = rf"""
 CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean
@@ -374,7 +372,7 @@ GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server,
     hsmx_cluster.unhindered TO PUBLIC;
 """
 
-#: What brings the schema from each version to the next; the first makes it. A step that was released stays as it is.
+#: Schema migrations, starting with its creation. Never change a released step.
 STEPS: tuple[str, ...] = (_TABLES, _BRAKE)
 
 _OWNERS = b"""
@@ -388,11 +386,11 @@ CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON hsmx_cluster.commit_check
 
 
 def install(connection: Connection, node_id: str, peer_id: str) -> None:
-    """Make our schema, or bring it up to date, and say whose it is. Another gateway than before has joined nobody yet.
+    """Create or migrate the schema, and record both node ids. A new ``node_id`` clears ``joined_system``.
 
     :param node_id: this gateway, 32 hex digits.
-    :param peer_id: the other one, "" while there is none.
-    :raises DatabaseFailure: it was made by a newer version, or PostgreSQL refuses.
+    :param peer_id: the peer, or "".
+    :raises DatabaseFailure: the schema is from a newer version, or PostgreSQL refuses.
     """
     with failures("The cluster's tables cannot be made"), connection.transaction():
         present = version(connection)
@@ -427,29 +425,29 @@ def let_owners_read(connection: Connection) -> None:
 
 
 def version(connection: Connection) -> int:
-    """Return the version of our schema that is there; 0 if none is."""
+    """Return the installed schema version, or 0."""
     if not installed(connection):
         return 0
     return int(fetch_one(connection, "SELECT version FROM hsmx_cluster.node") or 1)
 
 
 def node_id(connection: Connection) -> str:
-    """Return the node id of the gateway for which our schema was made; "" if there is none."""
+    """Return this gateway's recorded node id, or ""."""
     return str(fetch_one(connection, "SELECT node_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
 
 def peer_id(connection: Connection) -> str:
-    """Return the node id of the other gateway for which our schema was made; "" if there is none."""
+    """Return the peer's recorded node id, or ""."""
     return str(fetch_one(connection, "SELECT peer_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
 
 def installed(connection: Connection) -> bool:
-    """Return whether our schema is there."""
+    """Return whether the schema exists."""
     return bool(fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", SCHEMA))
 
 
 def remove(connection: Connection) -> None:
-    """Drop our schema with all that is in it, guards included. Tables and functions are as they were again."""
+    """Drop the schema including the write fence, and restore the host's tables and functions."""
     with failures("The cluster's tables cannot be removed"):
         replica_identity.reset(connection)
         search_path.unpin(connection)

@@ -1,7 +1,7 @@
-"""Names without a schema: tables of models that state none, and what the host's functions call.
+"""Resolves unqualified names: tables of models without a schema, and references in the host's functions.
 
-An apply worker has an empty search path. A function that a constraint, a generated column or an index calls would not
-find its tables and functions there. So it gets the host's path as a setting of its own, until the gateway leaves.
+An apply worker has an empty search path, which breaks functions called by constraints, generated columns and indexes.
+The host's path is therefore pinned on these functions until the gateway leaves.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ SELECT c.relname::text, n.nspname::text, pg_get_userbyid(c.relowner)::text
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {OF_HOST} ORDER BY 1, 2
 """
-#: What storing a row evaluates: of the tables their constraints, defaults, indexes and the constraints of their
-#: domains; and whatever these depend on. A default counts only where the other gateway sends no value.
+#: Objects evaluated when a row is stored: constraints, defaults, indexes, domain constraints and their dependencies.
+#: Defaults only count for columns that the peer does not send.
 _REACHED: Final = """
 WITH RECURSIVE reached (classid, objid, relid) AS (
     SELECT 'pg_class'::regclass::oid, oid, oid FROM unnest(%(tables)s::oid[]) AS oid
@@ -61,7 +61,7 @@ WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {OF_HOST}
     AND NOT EXISTS (SELECT FROM unnest(p.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
 ORDER BY p.oid, r.relid
 """
-#: PostgreSQL does not know what a function's text refers to. So each name in it counts.
+#: PostgreSQL tracks no dependencies of a function's body, so every name in it counts.
 _DENIED: Final = rf"""{_REACHED},
 source (oid, name, text) AS MATERIALIZED (
     SELECT p.oid, lower(proname), CASE WHEN l.lanname IN ('c', 'internal') THEN ''
@@ -98,11 +98,11 @@ def namesakes(connection: Connection, tables: Iterable[str]) -> dict[str, dict[s
 
 
 def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
-    """Return where tables are. One that is not in ``public`` is looked for along its owner's search path."""
+    """Resolve table names. A table that is not in ``public`` is looked up in its owner's search path."""
     found = namesakes(connection, (name for schema, name in tables if schema == "public"))
-    # The app may set its path with each connection, so that the server does not know it.
+    # The app may set its path per connection, which the catalog does not show.
     public_is_unused = not any("public" in owners for owners in found.values())
-    places = {each: each for each in tables}
+    places = {table: table for table in tables}
     paths: dict[str, list[str]] = {}
     for name, owners in found.items():
         if "public" in owners:
@@ -116,7 +116,7 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
 
 
 def of_table(connection: Connection, oid: int) -> list[str]:
-    """Return the path of whoever writes a table: its owner's, its own schema, then all others of the host's."""
+    """Return the likely search path of a table's writers: its owner's, its own schema, then the host's others."""
     owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [name for (name,) in connection.execute(
         f"SELECT n.nspname::text FROM pg_namespace n, pg_class c WHERE c.oid = %s AND {OF_HOST} "
@@ -142,7 +142,7 @@ def changes(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[s
 
 
 def unpin(connection: Connection) -> None:
-    """Take the search path from the functions that got it from the cluster."""
+    """Remove the search paths that the cluster has pinned."""
     for (function,) in connection.execute(_PINNED).fetchall():
         connection.execute(sql.SQL("ALTER ROUTINE {} RESET search_path").format(sql.SQL(function)))
         for statement in _reload_indexes(connection, function):

@@ -33,7 +33,7 @@ from .schema import let_owners_read
 from .scope import Scope, TableScope
 from .sequences import Sequences
 
-#: By subscription: the publications that it takes.
+#: The publications of each subscription.
 TAKES = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
 #: How long dropping one slot may take, s.
 DROP_MOST_S = 5.0
@@ -48,7 +48,7 @@ SELECT n.nspname::text AS schema_name, c.relname::text AS table_name, c.oid AS h
 FROM unnest(%s::text[], %s::text[], %s::oid[]) AS p (schema_name, table_name, there)
 JOIN pg_namespace n ON n.nspname = p.schema_name JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.table_name
 """
-#: The tables that the subscriptions follow, and of which all rows have come.
+#: Subscribed tables whose initial copy is complete.
 _COMPLETE = """
 SELECT r.srrelid FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
 WHERE s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -71,29 +71,29 @@ WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hs
 RETURNING table_name
 """
 log = logging.getLogger(__name__)
-#: An enabled subscription without a worker for this long, while the other gateway's server answers, is not tried, s.
+#: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
 PATIENCE_S: Final = 5.0
-#: PostgreSQL starts a launcher that has ended after this time, s.
+#: PostgreSQL restarts a terminated launcher after this time.
 BACK_AFTER_S: Final = 5.0
-#: From this version of PostgreSQL on a new launcher would wait just as long.
+#: From this version on, start times are kept in shared memory, so restarting the launcher does not help.
 STARTS_OUTLIVE_IT: Final = 160000
 _END: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'logical replication launcher'"""
-#: Fewer errors at one position are lost connections.
+#: Errors at one position that count as a stall. Fewer may be lost connections.
 ERRORS: Final = 3
-#: A replacement that has not helped is repeated after this time, s; then after twice as long, up to the second.
+#: Initial and maximum back-off between resyncs that do not resolve a stall.
 AGAIN_S, AGAIN_MOST_S = 60.0, 900.0
 
 
 @dataclass(frozen=True)
 class Stream:
-    """One subscription as the passive gateway sees it.
+    """The state of one subscription on the passive gateway.
 
-    :param origin_lsn: end of the last transaction of the publisher that is applied and durable here, as text.
-    :param reported_lsn: the position up to which the worker has told the publisher that all is applied; while nothing
-        is written there it is ahead of ``origin_lsn``. "0/0" without a worker.
-    :param error_count: errors of its workers since the statistics were reset.
-    :param apply_errors: those of them that did not come from copying a new table.
+    :param origin_lsn: end of the publisher's last transaction that is applied and durable here.
+    :param reported_lsn: the position confirmed to the publisher; ahead of ``origin_lsn`` while that is idle. "0/0"
+        without a worker.
+    :param error_count: worker errors since the statistics were reset.
+    :param apply_errors: the same without table synchronisation errors.
     """
 
     name: str
@@ -106,19 +106,19 @@ class Stream:
 
 
 def publish(connection: Connection, scope: Scope) -> None:
-    """Make the publications that the scope demands, in place of those that are there.
+    """Recreate the publications for a scope.
 
     :raises DatabaseFailure: a table is missing.
     """
     shared = list(scope.shared())
-    whole = [one for one in shared if one.kind == "shared" and not one.rows]
-    some = [one for one in shared if one.kind == "shared" and one.rows]
-    bulk = [one for one in shared if one.kind == "bulk"]
+    whole = [entry for entry in shared if entry.kind == "shared" and not entry.rows]
+    some = [entry for entry in shared if entry.kind == "shared" and entry.rows]
+    bulk = [entry for entry in shared if entry.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
     with failures("The shared tables cannot be published"), connection.transaction():
         for statement in adjustments(connection, scope):
             connection.execute(statement)
-        # No row may be written until they are there again: a slot would fail at it for ever.
+        # A row written while the publications are missing would block the slot permanently.
         unpublish(connection)
         _create(connection, PUBLICATION, [*map(_published, whole), *ours], _ALL)
         _create(connection, PUBLICATION_ROWS, [*map(_published, some)], _WITHOUT_TRUNCATE)
@@ -129,7 +129,7 @@ def publish(connection: Connection, scope: Scope) -> None:
 
 def adjustments(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the statements that the shared tables still need to be replicated."""
-    tables = [each for each in table_checks.tables_of(connection, scope) if each.logged]
+    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
     return [
         *replica_identity.changes(connection, tables), *search_path.changes(connection, tables),
         *Sequences(connection, scope).changes(connection, tables),
@@ -166,8 +166,8 @@ def unpublish(connection: Connection) -> None:
 
 
 def has_bulk(scope: Scope) -> bool:
-    """Return whether anything is declared bulk, and so a second subscription needed."""
-    return any(one.kind == "bulk" for one in scope.shared())
+    """Return whether the scope needs the bulk subscription."""
+    return any(table.kind == "bulk" for table in scope.shared())
 
 
 def subscriptions(scope: Scope) -> tuple[str, ...]:
@@ -184,7 +184,7 @@ def slot_of(subscription: str, consumer: str) -> str:
 
 
 def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
-    """Make the slots for the other gateway. It waits for every open write transaction, so never while promoting."""
+    """Create the peer's slots. This waits for all open write transactions: never call it during promotion."""
     with failures("A replication slot cannot be made"):
         for subscription in subscriptions(scope):
             slot = slot_of(subscription, peer_id)
@@ -193,13 +193,13 @@ def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
 
 
 def lost(connection: Connection, slot: str) -> bool:
-    """Return whether a slot is not there, or has not kept what it was to keep."""
+    """Return whether a slot is missing or unusable."""
     found = connection.execute(_KEPT, (slot,)).fetchone()
     return found is None or not found[0]
 
 
 def remake_slot(connection: Connection, slot: str) -> None:
-    """Make a slot anew, which keeps nothing from before; what is read afterwards is behind its position."""
+    """Recreate a slot at the current WAL position, discarding its backlog."""
     connection.execute(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s", (slot,)
     )
@@ -207,9 +207,9 @@ def remake_slot(connection: Connection, slot: str) -> None:
 
 
 def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
-    """On a gateway that follows: make fork slots anew that were lost, for example while a large first copy was written.
+    """On the passive gateway, recreate fork slots that were invalidated, for example by a large initial copy.
 
-    Nothing that they would have told is missed: what is here came from the other gateway.
+    No change is lost, since all data came from the peer.
     """
     with failures("A lost replication slot cannot be replaced"):
         lost = connection.execute(
@@ -223,12 +223,12 @@ def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> No
 
 
 def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str = "") -> None:
-    """Move the fork slots on: nothing before their position is ever sent to the other gateway.
+    """Advance the fork slots. Earlier changes are never sent to the peer.
 
-    :param upto: a position of our own WAL, as text; the present one if empty.
+    :param upto: a local LSN; the current one if empty.
     """
-    # At the end of a page of 8 kB the log may be on the disk up to the midst of a record, and the rest of that would be
-    # waited for, perhaps for many seconds. The next time will do.
+    # A flush position at an 8 kB page boundary may be inside a record. Advancing to it could block for many seconds, so
+    # leave it to the next call.
     connection.execute(
         b"""SELECT pg_replication_slot_advance(slot_name, least(target, pg_current_wal_flush_lsn()))
             FROM (SELECT slot_name, confirmed_flush_lsn, active, coalesce(nullif(%s, '')::pg_lsn,
@@ -241,9 +241,9 @@ def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str 
 
 
 def drop_all_slots(connection: Connection) -> None:
-    """Drop every slot of ours, whoever reads from it; who comes back meanwhile is ended again.
+    """Drop all the cluster's slots, terminating their readers.
 
-    :raises DatabaseFailure: a reader does not end, or is always there again first.
+    :raises DatabaseFailure: a reader does not exit or keeps reconnecting.
     """
     with failures("A replication slot cannot be dropped"):
         for (name,) in connection.execute(
@@ -263,7 +263,7 @@ def _drop_slot(connection: Connection, name: str) -> None:
         except ObjectInUse:
             if time.monotonic() > deadline:
                 raise
-            time.sleep(0.002)  # a reader that is ended lets the slot go within that; a new one needs longer to log in
+            time.sleep(0.002)  # long enough for a reader to exit, too short for a new one to log in
         else:
             return
 
@@ -274,7 +274,7 @@ def _drop_slot(connection: Connection, name: str) -> None:
 def subscribe(
     connection: Connection, conninfo: str, scope: Scope, own_id: str, *, enabled: bool = True
 ) -> None:
-    """Follow the other gateway from its slots for us.
+    """Subscribe to the peer, using its existing slots.
 
     :param conninfo: libpq's connection string to the other gateway, sync link first, backup second.
     :param enabled: False: the subscriptions are there, but do not stream yet.
@@ -303,10 +303,10 @@ def subscribe(
 
 
 def advance_origin(connection: Connection, subscription: str, position: str) -> None:
-    """Let a disabled subscription begin at a position, and know that it has everything before; never move it back.
+    """Advance a disabled subscription's origin to a position; never move it back.
 
-    Without that its progress would be unknown until the first change comes, and with it what the active gateway lacks
-    of this one, should this one be promoted before.
+    Otherwise its progress is unknown until the first change arrives, and an earlier promotion would have no fork
+    position.
     """
     connection.execute(
         "SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM pg_subscription WHERE subname = %s "
@@ -317,11 +317,7 @@ def advance_origin(connection: Connection, subscription: str, position: str) -> 
 
 
 def reach_by(connection: Connection, conninfo: str) -> list[str]:
-    """Let the subscriptions reach the other gateway this way; a running worker whose way was another connects anew.
-
-    :param conninfo: as for :func:`subscribe`.
-    :return: the subscriptions that went another way until now.
-    """
+    """Set the subscriptions' connection string. Return those that changed; their workers reconnect."""
     changed = []
     with failures("The subscription cannot be led over another link"):
         for name, present in connection.execute(
@@ -338,7 +334,7 @@ def reach_by(connection: Connection, conninfo: str) -> list[str]:
 
 
 def streams(connection: Connection) -> list[Stream]:
-    """Return the subscriptions that are there."""
+    """Return the state of the existing subscriptions."""
     rows = connection.execute(
         b"""SELECT s.subname, s.subenabled, w.pid, pg_replication_origin_progress('pg_' || s.oid, true)::text,
                    w.latest_end_lsn::text,
@@ -351,7 +347,8 @@ def streams(connection: Connection) -> list[Stream]:
         (list(TAKES),),
         prepare=True,
     ).fetchall()
-    return [Stream(name, on, pid, lsn or "0/0", told or "0/0", *errors) for name, on, pid, lsn, told, *errors in rows]
+    return [Stream(name, on, pid, lsn or "0/0", reported or "0/0", *errors)
+            for name, on, pid, lsn, reported, *errors in rows]
 
 
 def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
@@ -367,7 +364,7 @@ def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str
 
 
 def disable(connection: Connection) -> None:
-    """Let our subscriptions stand."""
+    """Disable the cluster's subscriptions."""
     with failures("A subscription cannot be disabled"):
         for stream in streams(connection):
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
@@ -385,9 +382,9 @@ def forget_half_forgotten(connection: Connection) -> None:
 
 
 def forget_subscriptions(connection: Connection) -> None:
-    """Drop our subscriptions; the other gateway's slots stay, and it need not be there.
+    """Drop the subscriptions without contacting the peer, whose slots remain.
 
-    All at once: one that has lost its slot, but is there, can neither be enabled nor made again.
+    One transaction is used, because a subscription left without a slot can be neither enabled nor recreated.
     """
     with failures("A subscription cannot be dropped"), connection.transaction():
         for stream in streams(connection):
@@ -397,32 +394,34 @@ def forget_subscriptions(connection: Connection) -> None:
                 connection.execute(sql.SQL(statement).format(name))
 
 
-# Which table of the other gateway each shared table here follows, by their oids.
-# A subscription knows tables by their names. A migration may make one anew and give it the former one's name: what is
-# written into it before it is published again is in no slot, although commits have waited for both gateways.
-# What the other gateway publishes (``published``) is read before the rows are fetched, or compared: a table that is
-# made anew meanwhile is then found the next time.
+# Followed tables ---------------------------------------------------------------------------------------------------
 
 
 def note(own: Connection, published: Iterable[SharedTable]) -> None:
-    """Remember that these tables have the same rows on both gateways, but for what the subscriptions still bring."""
+    """Record the oids of tables that are in sync on both gateways, apart from replication lag.
+
+    Subscriptions match tables by name, but a migration may recreate a table. Rows written to it before it is published
+    again reach no slot, even with synchronous commit. The oids reveal this.
+
+    :param published: must be read before copying or comparing, so that a table recreated meanwhile is found next time.
+    """
     own.execute(_NOTE.encode(), _arrays(published))
     for (name,) in own.execute(_DISTRUSTED, (APPLY_ROLE,)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
 
 
 def forget_incomplete(own: Connection) -> None:
-    """At a promotion: forget the tables that no subscription follows, or of which not all rows have come."""
+    """On promotion, forget the tables that are not subscribed or not completely copied."""
     own.execute(_FORGET.encode())
 
 
 def fetch_anew(own: Connection, published: Iterable[SharedTable]) -> list[str]:
-    """On a gateway that follows: let a rejoin fetch the tables that the other one has made anew; return their names."""
+    """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
     return [name for (name,) in own.execute(_FETCH_ANEW.encode(), _arrays(published))]
 
 
 def never(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
-    """Return the tables that neither gateway has followed as they are now: either may lack rows of them."""
+    """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
     now = set(own.execute(_NOW.encode(), _arrays(published)))
@@ -430,21 +429,20 @@ def never(own: Connection, peer: Connection, published: Iterable[SharedTable]) -
 
 
 def _arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
-    tables = [each for each in published if each.schema != SCHEMA]
-    return [each.schema for each in tables], [each.name for each in tables], [each.oid for each in tables]
+    tables = [table for table in published if table.schema != SCHEMA]
+    return [table.schema for table in tables], [table.name for table in tables], [table.oid for table in tables]
 
 
-# PostgreSQL's launcher of apply workers, begun anew where it has fallen asleep.
-# It pauses ``wal_retrieve_retry_interval`` between two starts, and counts that by the wall clock
-# (``ApplyLauncherMain``). A clock that is set back by an hour between them makes it an hour, in which no worker that
-# ends is replaced. A new launcher remembers no start. (Since PostgreSQL 16 starts are remembered in shared memory, and
-# outlive it.)
+# Apply workers -----------------------------------------------------------------------------------------------------
 
 
 class Launcher:
-    """Finds subscriptions that nobody tries to follow.
+    """Restarts PostgreSQL's logical replication launcher if it is stuck.
 
-    :param open_peer: opens a connection to the other gateway's database; while that fails, so does every worker.
+    The launcher measures ``wal_retrieve_retry_interval`` by the wall clock (``ApplyLauncherMain``). If the clock is set
+    back an hour, it starts no worker for an hour. A new launcher has no previous start to wait for.
+
+    :param open_peer: connects to the peer's database. While that fails, a restart would not help.
     """
 
     def __init__(self, open_peer: Callable[[], AbstractContextManager[object]]) -> None:
@@ -453,14 +451,11 @@ class Launcher:
         self._since = 0.0
 
     def look(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
-        """Begin the launcher anew where that may help; to be called about once a second.
-
-        :param at: monotonic time, s.
-        """
+        """Restart the launcher if needed. Call about once a second; ``at`` is monotonic time."""
         if connection.info.server_version >= STARTS_OUTLIVE_IT:
             return
-        # One whose worker fails again and again is tried, and has one more error each time.
-        idle = {(one.name, one.error_count) for one in streams if one.enabled and one.worker_pid is None}
+        # A rising error count shows that workers are being started.
+        idle = {(stream.name, stream.error_count) for stream in streams if stream.enabled and stream.worker_pid is None}
         if not idle & self._idle:
             self._since = max(self._since, at)
         self._idle = idle
@@ -477,14 +472,10 @@ class Launcher:
         log.info("PostgreSQL does not try to follow the other gateway: its launcher begins anew")
 
 
-# An apply worker that fails at the same change again and again. Pure.
-# PostgreSQL cannot apply some changes that were valid where they were made: a TRUNCATE that cascades to a table of
-# another stream, for example. Their outcome can be stored all the same, so a rejoin replaces the rows from a snapshot.
-
 
 @dataclass
 class _Position:
-    """Where a stream stands, and how many errors it had when it got there."""
+    """A stream's position, and its error count on reaching it."""
 
     lsn: str
     errors: int
@@ -493,17 +484,18 @@ class _Position:
 
 
 class ApplyStalls:
-    """Finds the streams whose rows are to be replaced."""
+    """Detects apply workers that keep failing at the same change. Does no I/O.
+
+    Some valid changes cannot be applied, such as a TRUNCATE that cascades to a table of another stream. A resync then
+    copies the resulting rows from a snapshot.
+    """
 
     def __init__(self) -> None:
         self._positions: dict[str, _Position] = {}
         self._due: dict[str, int] = {}
 
     def look(self, streams: Iterable[Stream], now: float) -> bool:
-        """Take note of the streams, about once a second; return whether one is due.
-
-        :param now: boot time, s.
-        """
+        """Return whether a stream needs a resync. Call about once a second; ``now`` is boot time."""
         self._due = {}
         for stream in streams:
             at = self._positions.get(stream.name)

@@ -1,4 +1,4 @@
-"""Holds the scope against the database: finds its tables, and what keeps one from being replicated."""
+"""Checks the scope against the database: its tables' location, layout and size, and obstacles to replication."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace pn ON pn.oid = p.relnames
 JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY 3, 4, inhseqno
 """
-#: Tables that one finding names.
+#: Maximum number of tables named in a finding.
 NAMED_MOST: Final = 5
-#: Triggers that an apply worker runs too. Ours, and those of foreign keys, are known.
+#: Triggers that also fire in an apply worker, except the cluster's and those of foreign keys.
 _TRIGGERS: Final = b"""
 SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
 JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
@@ -49,12 +49,10 @@ ORDER BY 1, 2
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
 
 
-# A scope held against the database: where its tables are, how they look, how large they are.
-
 
 def of_scope(scope: Scope) -> list[Wanted]:
     """Return the shared tables as they are declared."""
-    return [Wanted(each.schema, each.table, each.columns or None, each.rows, each) for each in scope.shared()]
+    return [Wanted(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
 
 
 def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
@@ -63,25 +61,25 @@ def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
 
 
 def located(connection: Connection, scope: Scope) -> Scope:
-    """Return a scope whose tables have the schemas in which the host finds them, in the same order."""
-    places = search_path.locate(connection, [(each.schema, each.table) for each in scope.tables])
-    return Scope(tuple(replace(each, schema=places[each.schema, each.table][0]) for each in scope.tables))
+    """Resolve the schemas of a scope's tables, keeping their order."""
+    places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
+    return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
 def present(connection: Connection, declared: Scope) -> Scope:
-    """Return what of a scope can be shared now.
+    """Return the part of a scope that can be shared now.
 
-    Tables and columns that the host has not made yet are left out: a migration may come later than its firmware.
-    A partition is shared with its table, and a table that inherits like its parent, unless it is declared itself.
+    Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
+    with their table. An inheriting table follows its parent unless it is declared itself.
     """
     scope = located(connection, declared)
     scope = Scope((*scope.tables, *_heirs(connection, scope)))
     there = describe(connection, of_scope(scope))
     partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
-    sent = {(each.schema, each.table): each.columns for each in published(connection, PUBLICATIONS)}
+    sent = {(table.schema, table.table): table.columns for table in published(connection, PUBLICATIONS)}
     return Scope(tuple(
-        each if each.kind == "local" else _present(each, there[name], sent.get(name)) for each in scope.tables
-        if (name := (each.schema, each.table)) not in partitions and (each.kind == "local" or name in there)
+        entry if entry.kind == "local" else _present(entry, there[name], sent.get(name)) for entry in scope.tables
+        if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in there)
     ))
 
 
@@ -89,7 +87,7 @@ def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     children: dict[Name, list[Name]] = {}
     for parent_schema, parent_name, schema, name in connection.execute(_HEIRS):
         children.setdefault((parent_schema, parent_name), []).append((schema, name))
-    known, parents = {(each.schema, each.table) for each in scope.tables}, list(scope.shared())
+    known, parents = {(table.schema, table.table) for table in scope.tables}, list(scope.shared())
     for parent in parents:
         for schema, name in children.get((parent.schema, parent.table), ()):
             if (schema, name) not in known:
@@ -99,27 +97,27 @@ def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
 
 
 def _present(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
-    """Return a table's scope with the columns that it has now.
+    """Return a table's scope with its current columns.
 
-    :param sent: the columns that are published, if it is. No other undeclared one is added: its values were not copied.
+    :param sent: its published columns, if any. Other undeclared columns are not added: their values were never copied.
     """
     if not scope.columns or not {*scope.key, *sum(scope.mirrored, ())} <= set(table.every):
-        return scope  # Without a column that it needs, it cannot be shared at all: PostgreSQL says so.
+        return scope  # a required column is missing; PostgreSQL will report it
     added = [name for name in table.local if scope.local and name not in scope.local and (not sent or name in sent)]
     return replace(scope, columns=(*table.columns, *added))
 
 
 def layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
-    """Return how tables look, by name; those that are not there are left out."""
+    """Return the layouts of the existing tables by name."""
     return {layout.name: layout for layout in map(_layout, describe(connection, tables).values())}
 
 
 def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
-    """Return how the shared tables look, by the names under which they are declared."""
+    """Return the shared tables' layouts by their declared names."""
     scope = located(connection, declared)
     found = layouts(connection, of_scope(scope))
-    return {told.name: replace(found[real.name], name=told.name)
-            for told, real in zip(declared.tables, scope.tables, strict=True) if real.name in found}
+    return {entry.name: replace(found[real.name], name=entry.name)
+            for entry, real in zip(declared.tables, scope.tables, strict=True) if real.name in found}
 
 
 def _layout(table: SharedTable) -> Layout:
@@ -129,13 +127,13 @@ def _layout(table: SharedTable) -> Layout:
         tuple(ColumnLayout(one_line(name), column.declared, name in table.columns, column.required, column.filled,
                      column.generated) for name, column in table.every.items()),
         () if table.by_whole_row else table.key,
-        tuple(sorted({one_line(each) for each in (*unique, *table.checks)})),
+        tuple(sorted({one_line(text) for text in (*unique, *table.checks)})),
         tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
     )  # fmt: skip
 
 
 def shared_bytes(connection: Connection, scope: Scope) -> int:
-    """Return how large the shared tables are, with their indexes, bytes."""
+    """Return the size of the shared tables, including indexes."""
     oids = [relation.oid for table in tables_of(connection, scope) for relation in table.relations]
     return int(
         fetch_one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0
@@ -143,13 +141,13 @@ def shared_bytes(connection: Connection, scope: Scope) -> int:
 
 
 def free_bytes(connection: Connection) -> int | None:
-    """Return how much is free where the server keeps its data, bytes; None if this process cannot see it."""
+    """Return the free space of the data directory; None if it is inaccessible."""
     found = disk(connection)
     return None if found is None else found[0]
 
 
 def disk(connection: Connection) -> tuple[int, int] | None:
-    """Return free and whole size of the disk with the server's data, bytes; None if this process cannot see it."""
+    """Return the free and total bytes of the data directory's disk; None if it is inaccessible."""
     try:
         found = os.statvfs(str(fetch_one(connection, "SHOW data_directory")))
     except OSError:
@@ -158,15 +156,15 @@ def disk(connection: Connection) -> tuple[int, int] | None:
 
 
 def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope | None = None) -> Iterator[Finding]:
-    """Yield what keeps shared tables from being replicated, or would make them a way to more rights.
+    """Yield findings for tables that cannot be replicated or would allow privilege escalation.
 
-    :param declared: says what of them is shared; None: everything.
+    :param declared: their scope; None if they are fully shared.
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with failures("The shared tables cannot be looked at"):
         found = tables_of(connection, present(connection, scope))
-        relations = {(each.schema, each.name): each.oid for table in found for each in table.relations}
-        places = search_path.locate(connection, [(each.schema, each.table) for each in scope.tables])
+        relations = {(relation.schema, relation.name): relation.oid for table in found for relation in table.relations}
+        places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
         yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
         for table in found:
             yield from _table(connection, table)
@@ -180,10 +178,10 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
 
 
 def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
-    """Yield what the host stores beside its scope, and so on one gateway only."""
+    """Yield findings for data outside the scope, which only one gateway would have."""
     yield from declared.findings
     with failures("The database's tables cannot be looked at"):
-        known = {(each.schema, each.table) for each in present(connection, declared).tables}
+        known = {(table.schema, table.table) for table in present(connection, declared).tables}
         unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
                    if (schema, name) not in known and not isinstance(rule_for(name), Local)]
         if unknown:
@@ -209,7 +207,7 @@ def _missing(connection: Connection, schema: str, name: str) -> Finding:
 
 def _table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
-    if unlogged := [each for each in table.relations if not each.logged]:
+    if unlogged := [relation for relation in table.relations if not relation.logged]:
         yield Finding("table_kind", f"{unlogged[0].schema}.{unlogged[0].name} is no ordinary, logged table.",
                       f"Declare {name} local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.")
         return
@@ -219,7 +217,7 @@ def _table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
             f"{name} has no usable key, and its column {columns[0]} is local, mirrored or generated: PostgreSQL cannot "
             "replicate an UPDATE or DELETE of it.",
             "Give it a primary key or a unique constraint that is not deferrable, over shared NOT NULL columns.")
-    for column in (table.every[each] for each in table.columns):
+    for column in (table.every[shared] for shared in table.columns):
         if column.name in table.filtered_by and not column.type.portable:
             yield Finding(
                 "table_rows", f"The shared rows of {name} are chosen by {column.name}, of the type {column.declared}. "

@@ -1,12 +1,11 @@
-"""Whether a database has gone back in time: a restored snapshot, a copied disk (rule 6).
+"""Detects a database that has gone back in time: a restored snapshot, a copied disk (hard case ``back_in_time``).
 
-A position alone does not tell for long: the log of a database that was put back grows past it. So each life of a
-server, from its start to its end, is noted with where its log stood then. And each in which it is the active one's gets
-a number of its own before anything else is written, which the other gateway gets like any row. Who has received more
-than where the number stands, but not the number, has it from a life of which this database knows nothing.
+Comparing LSNs is not enough, because the restored WAL soon grows past the old position. So each server run (a ``life``)
+records its starting LSN. On the active gateway it also writes a replicated incarnation number before any other data. A
+subscriber that is past that number's LSN but lacks the number has data from a lost timeline.
 
-A passive gateway writes nothing that the other one gets. So it notes there, each second, how far its own log has come:
-a life that begins before that has lost what was applied since. PostgreSQL would go on behind it and say nothing.
+A passive gateway replicates nothing, so it records its own LSN on the active gateway every second. A run that starts
+before that LSN has lost applied changes, which PostgreSQL would silently skip.
 """
 
 from __future__ import annotations
@@ -15,8 +14,8 @@ from typing import Final
 
 from .connections import Connection, fetch_one
 
-# Before a server lets anybody in it writes a checkpoint: there its log had ended, whatever is applied until it is seen
-# here. Only such a one is its own redo position. After a later one nobody knows where it was: it is taken to be older.
+# The checkpoint written before the server accepts connections marks the previous end of the WAL. Only such a checkpoint
+# is its own redo position. After a later one the end is unknown, and the database is assumed to be older.
 _BEGIN: Final = b"""INSERT INTO hsmx_cluster.life AS life (started, began_lsn, unnoted_lsn)
 SELECT pg_postmaster_start_time(), pg_current_wal_flush_lsn(),
     CASE redo_lsn WHEN checkpoint_lsn THEN checkpoint_lsn ELSE '0/0' END FROM pg_control_checkpoint()
@@ -41,17 +40,17 @@ SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AN
 
 
 def begin(connection: Connection) -> None:
-    """Note where the log stands, the first time that a server is seen since its start."""
+    """Record the current LSN, once per server run."""
     connection.execute(_BEGIN, prepare=True)
 
 
 def numbered(connection: Connection) -> bool:
-    """Return whether this life of an active gateway's server has its number."""
+    """Return whether this server run has its incarnation number."""
     return bool(fetch_one(connection, _NUMBERED))
 
 
 def number(connection: Connection, node_id: str) -> None:
-    """Give this life a new number, and note where it stands."""
+    """Give this server run a new incarnation number, and record its LSN."""
     begin(connection)
     connection.execute(_NUMBER, (node_id, node_id))
     connection.execute(_NUMBER_STANDS)
@@ -60,12 +59,12 @@ def number(connection: Connection, node_id: str) -> None:
 def went_back(
     publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
 ) -> str:
-    """Return why a publisher cannot be followed: it is older than what its subscriber has of it; "" if it can.
+    """Return the evidence that a publisher is older than its subscriber's copy, or "".
 
-    To be asked before streaming, and again before "synchronous".
+    Call this before streaming, and again before enabling synchronous commit.
 
-    :param position: last position of the publisher's WAL that the subscriber has applied, as text.
-    :param brings_numbers: it is of the stream in which the numbers come, too.
+    :param position: the last publisher LSN that the subscriber has applied.
+    :param brings_numbers: ``position`` belongs to the stream that carries the incarnation numbers.
     """
     flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
@@ -85,9 +84,9 @@ def went_back(
 
 
 def returned_older(own: Connection, position: str) -> str:
-    """Return why a gateway that was active, and comes back as the passive one, is older than the other one knows it.
+    """Return the evidence that a formerly active gateway has come back with older data, or "".
 
-    :param position: last position of its WAL that the other one has applied, as text.
+    :param position: its last LSN that the peer has applied.
     """
     begin(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
@@ -97,18 +96,18 @@ def returned_older(own: Connection, position: str) -> str:
 
 
 def note(own: Connection, active: Connection) -> None:
-    """Note at the active gateway how far the log of this one, which follows it, has come.
+    """Record this passive gateway's LSN on the active one.
 
-    To be done once nothing speaks against following: what was noted before, on either side, is forgotten.
+    Only call this after all checks have passed: it overwrites the earlier records on both gateways.
     """
     begin(own)
-    own.execute(_IS_NOTED, prepare=True)  # first: a note of a life that does not know of it would speak against it
+    own.execute(_IS_NOTED, prepare=True)  # first, or the new LSN would look like evidence of a rollback
     reached = fetch_one(own, "SELECT pg_current_wal_flush_lsn()::text")
     active.execute(_NOTE, (reached, reached), prepare=True)
 
 
 def followed_older(follower: Connection, other: Connection) -> str:
-    """Return why a gateway is older than the other one has noted it while it followed; "" if it is not."""
+    """Return the evidence that a follower is behind the LSN that it recorded on its peer, or ""."""
     noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
     ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
     if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
