@@ -1,4 +1,4 @@
-"""Notices changes in directories at once: the kernel's inotify, of which Python has no module."""
+"""Watches a directory tree with inotify, which the standard library does not wrap."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import select
 import struct
 import termios
 import weakref
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
@@ -26,12 +25,12 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass
 class Changes:
-    """What has changed in one tree.
+    """Changes in a tree.
 
-    :param touched: files that were closed by a writer, or came or went.
-    :param written: files that were written or cut; ``open``: those of them that were not closed afterwards.
-    :param created: files that have just got a name; most are written next.
-    :param whole: more than that, such as a directory that came or went: look at the whole tree.
+    :param touched: files that were closed after writing, moved or deleted.
+    :param written: files that were written or truncated; ``open``: those not closed since.
+    :param created: new names; a write usually follows.
+    :param whole: the tree needs a rescan, for example because a directory was added or removed.
     """
 
     touched: set[bytes] = field(default_factory=set)
@@ -41,18 +40,8 @@ class Changes:
     whole: bool = False
 
 
-@dataclass(frozen=True)
-class _Place:
-    tree: str
-    directory: bytes
-    ignored: Callable[[bytes], bool]
-
-    def path(self, name: bytes) -> bytes:
-        return self.directory + b"/" + name if self.directory else name
-
-
 class _Queue:
-    """One of the kernel's queues, for some kinds of events."""
+    """One inotify instance with a fixed event mask."""
 
     def __init__(self, wanted: int) -> None:
         self._wanted = wanted | _ONLYDIR | _DONT_FOLLOW | _EXCL_UNLINK
@@ -61,17 +50,17 @@ class _Queue:
             raise ClusterError(f"Files cannot be watched: {os.strerror(ctypes.get_errno())}.",
                                "Raise the sysctl fs.inotify.max_user_instances.")  # fmt: skip
         self.close = weakref.finalize(self, os.close, self.descriptor)
-        self._places: dict[int, _Place] = {}
+        self._prefixes: dict[int, bytes] = {}  # by watch descriptor
 
-    def add(self, full: bytes, place: _Place) -> bool:
-        """Watch a directory; return whether the kernel does."""
+    def add(self, full: bytes, directory: bytes) -> bool:
+        """Watch a directory; return whether that succeeded."""
         number: int = _libc.inotify_add_watch(self.descriptor, full, self._wanted)
         if number >= 0:
-            self._places[number] = place
+            self._prefixes[number] = os.path.join(directory, b"")
         return number >= 0
 
-    def take(self) -> Iterator[tuple[_Place, int, bytes]]:
-        """Yield place, kind and name of the events that wait now. Busy writers would never let the queue run empty."""
+    def take(self) -> Iterator[tuple[int, bytes, bytes]]:
+        """Yield mask, name and path of the pending events. Reads once: busy writers never let the queue drain."""
         (waiting,) = struct.unpack("i", fcntl.ioctl(self.descriptor, termios.FIONREAD, bytes(4)))
         data, offset = os.read(self.descriptor, waiting) if waiting else b"", 0
         while offset < len(data):
@@ -79,54 +68,50 @@ class _Queue:
             offset += _EVENT.size + length
             name = data[offset - length : offset].rstrip(b"\0")
             if mask & _OVERFLOW:
-                yield from ((each, mask, b"") for each in self._places.values())
+                yield mask, b"", b""
             elif mask & _IGNORED:
-                self._places.pop(number, None)
-            elif place := self._places.get(number):
-                yield place, mask, name
+                self._prefixes.pop(number, None)
+            elif number in self._prefixes:
+                yield mask, name, self._prefixes[number] + name
 
 
 class Inotify:
-    """Watches the directories of trees."""
+    """Watches the directories of one tree. Paths are relative to ``root``; changes to ``ignored`` names are dropped."""
 
-    def __init__(self) -> None:
+    def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
+        self._root, self._ignored = root, ignored
         self._changes = _Queue(_WANTED)
-        self._opens = _Queue(_OPEN)  # apart, so that readers wake nobody and crowd out no change
-        #: Directories that are not watched, because the kernel has no room for more: their changes show later.
+        self._opens = _Queue(_OPEN)  # separate, so that readers neither wake us nor crowd out changes
+        #: Directories beyond the kernel's watch limit. Their changes are detected later.
         self.unwatched: set[bytes] = set()
 
     def close(self) -> None:
         self._changes.close()
         self._opens.close()
 
-    def add(self, tree: str, root: bytes, directory: bytes, ignored: Callable[[bytes], bool]) -> None:
-        """Watch a directory of a tree.
-
-        :param directory: relative to its root.
-        :param ignored: tells whether a name in it does not count.
-        """
-        full, place = root + b"/" + directory if directory else root, _Place(tree, directory, ignored)
-        if self._changes.add(full, place):
-            self._opens.add(full, place)
+    def add(self, directory: bytes) -> None:
+        """Watch a directory, without its subdirectories."""
+        full = self._root + b"/" + directory if directory else self._root
+        if self._changes.add(full, directory):
+            self._opens.add(full, directory)
             self.unwatched.discard(full)
         elif os.path.isdir(full):
             self.unwatched.add(full)
 
     def wait(self, timeout_s: float) -> bool:
-        """Return whether something has changed within a time."""
+        """Wait for a change; False on timeout."""
         return bool(select.select([self._changes.descriptor], [], [], timeout_s)[0])
 
     def opened(self) -> list[bytes]:
-        """Return the files that anybody has opened since the last time, in that order."""
-        return [place.path(name) for place, mask, name in self._opens.take() if mask == _OPEN]
+        """Return the files opened since the last call, in order."""
+        return [path for mask, _name, path in self._opens.take() if mask == _OPEN]
 
-    def take(self) -> dict[str, Changes]:
-        """Return what has changed since the last time, by tree."""
-        found: dict[str, Changes] = defaultdict(Changes)
-        for place, mask, name in self._changes.take():
-            if name and place.ignored(name):
+    def take(self) -> Changes:
+        """Return the changes since the last call."""
+        changes = Changes()
+        for mask, name, path in self._changes.take():
+            if name and self._ignored(name):
                 continue
-            changes, path = found[place.tree], place.path(name)
             if mask & (_OVERFLOW | _IS_DIR | _DELETE_SELF | _MOVE_SELF):
                 changes.whole = True
             elif mask & _CREATE:
@@ -137,4 +122,4 @@ class Inotify:
             else:
                 changes.touched.add(path)
                 changes.open.discard(path)
-        return dict(found)
+        return changes

@@ -110,7 +110,8 @@ class Tracker:
 
     def __init__(self, tree: Tree, places: StateFiles, say: Callable[[str, set[bytes] | None], None]) -> None:
         self._tree, self._places, self._say = tree, places, say
-        self._manifest, self._watch = Manifest(tree), Inotify()
+        self._manifest = Manifest(tree)
+        self._watch = Inotify(os.fsencode(tree.path), self._manifest.is_excluded)
         self._open = OpenFiles(self._manifest)
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
@@ -146,7 +147,7 @@ class Tracker:
         with self._lock:
             if self._ended:
                 return False
-            changes = self._watch.take().get(self._tree.name, Changes())
+            changes = self._watch.take()
             appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # a missing root had no watch
             whole = changes.whole or appeared or now - self._read_at > READ_EVERY_S
             changed = self._update(changes, now)
@@ -175,13 +176,13 @@ class Tracker:
 
     def _read(self, now: float) -> bool:
         """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
-        manifest, root = self._manifest, os.fsencode(self._tree.path)
+        manifest = self._manifest
         before = self.summary, manifest.directories
         known: set[bytes] = set()
         while True:  # until no new directory appears
             known |= manifest.directories | {b""}
             for directory in known:
-                self._watch.add(self._tree.name, root, directory, manifest.is_excluded)
+                self._watch.add(directory)
             manifest.read()
             if manifest.directories <= known:
                 break

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.files import config, dry_run, rsync, ssh, status
 from flask_hsmx_cluster.files.config import Files, Tree, is_inside, tellable, way
-from flask_hsmx_cluster.files.inotify import Inotify
+from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.state_files import ASIDES_MOST, PeerKeys, StateFiles
 from flask_hsmx_cluster.files.status import Seen, tree_state
@@ -247,17 +247,20 @@ def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) ->
 
 
 def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
-    watch = Inotify()
+    watch = Inotify(os.fsencode(tmp_path), lambda name: name.startswith(b".hsmx"))
     try:
-        watch.add("a", os.fsencode(tmp_path), b"", lambda name: name.startswith(b".hsmx"))
+        watch.add(b"")
         (tmp_path / ".hsmx-temp").mkdir()
-        assert not watch.take()
+        assert watch.take() == Changes()
         (tmp_path / "new").write_text("x")
         (tmp_path / "new").rename(tmp_path / "final\n")
-        found = watch.take()["a"]
+        found = watch.take()
         assert found.touched == {b"new", b"final\n"} and found.created == {b"new"} and not found.whole
         (tmp_path / "sub").mkdir()
-        assert watch.take()["a"].whole
+        assert watch.take().whole
+        watch.add(b"sub")
+        (tmp_path / "sub" / "file").write_text("x")
+        assert watch.take().written == {b"sub/file"} and watch.opened() == [b"new", b"sub/file"]
     finally:
         watch.close()
 
