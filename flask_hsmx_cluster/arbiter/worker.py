@@ -34,7 +34,7 @@ class ArbiterWorker:
 
     def run(self) -> None:
         """Serve both sockets until the agent closes one."""
-        for line, serve in ((self._prompt, self._take), (self._patient, self._configure)):
+        for line, serve in ((self._prompt, self._messages.put), (self._patient, self._configure)):
             threading.Thread(target=self._read, args=(line, serve), daemon=True).start()
         look_at = boot_time_s()
         while True:
@@ -56,9 +56,6 @@ class ArbiterWorker:
         while (message := line.read()) is not None:
             serve(message)
         self._messages.put(None)
-
-    def _take(self, message: dict[str, Any]) -> None:
-        self._messages.put(message)
 
     def _configure(self, message: dict[str, Any]) -> None:
         """Apply the configuration, and report unusable certificate files immediately."""

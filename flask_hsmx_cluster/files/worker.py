@@ -5,7 +5,6 @@ The agent's requests arrive on the ``patient`` socket. Changes and finished pass
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import logging
 import os
@@ -86,7 +85,7 @@ class FilesWorker:
         self._trackers: dict[str, Tracker] = {}
         self._places: StateFiles | None = None
         self._puller: Puller | None = None
-        self._setup: dict[str, Any] = {}
+        self._transport = self._role = ""
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
 
     def run(self) -> None:
@@ -130,7 +129,7 @@ class FilesWorker:
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
             offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
             offer(self._places.home / STEPS_SOCKET, offered)
-        self._setup = {"way": way, "role": role}
+        self._transport, self._role = way, role
         if declared != self._files:
             self._track(declared, self._places)
         for tracker in self._trackers.values():
@@ -190,7 +189,7 @@ class FilesWorker:
         ssh = shutil.which("ssh")
         sources = []
         for local, host in routes:
-            if self._setup["way"] == "ssh":
+            if self._transport == "ssh":
                 if ssh is None:
                     raise ClusterError("ssh is not installed: files are not copied.", "Install openssh-client.")
                 sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
@@ -243,13 +242,13 @@ class FilesWorker:
     def _say(self, tree: str, paths: set[bytes] | None) -> None:
         with self._lock:
             self._revision += 1
-            if self._setup["role"] == "active":
+            if self._role == "active":
                 time.sleep(max(0.0, max(self._told_at.values(), default=0.0) + TOLD_APART_S - boot_time_s()))
                 self._told_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
                 self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
 
     def _tell(self, **message: Any) -> None:
-        with contextlib.suppress(OSError):  # the main loop notices a disconnected agent
+        with suppress(OSError):  # the main loop notices a disconnected agent
             self._prompt.write(message)
 
 

@@ -116,16 +116,15 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     :param listing: the parsed JSON; any shape is tolerated.
     :param but: names of tables to skip.
     """
-    objects = [item for item in _items(listing, "nftables") if isinstance(item, dict)]
     others = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
-        for chain in _kind(objects, "chain")
+        for chain in _objects(listing, "chain")
         if chain.get("hook") not in (None, "input")
     }
     sets = {(item.get("family"), item.get("table"), item.get("name")): item.get("elem")
-            for item in _kind(objects, "set")}
+            for item in _objects(listing, "set")}
     found: list[Allowed] = []
-    for rule in _kind(objects, "rule")[:MOST_RULES]:
+    for rule in _objects(listing, "rule")[:MOST_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
@@ -139,12 +138,11 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
 
 def closes(listing: Any) -> bool:
     """Return whether anything in the kernel's rules for incoming packets drops or refuses."""
-    objects = [item for item in _items(listing, "nftables") if isinstance(item, dict)]
-    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _kind(objects, "chain")):
+    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _objects(listing, "chain")):
         return True
     return any(
         isinstance(part, dict) and ("drop" in part or "reject" in part)
-        for rule in _kind(objects, "rule")
+        for rule in _objects(listing, "rule")
         for part in _items(rule, "expr")
     )
 
@@ -217,8 +215,9 @@ def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
         yield element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
-def _kind(objects: Sequence[Mapping[str, Any]], kind: str) -> list[Mapping[str, Any]]:
-    return [item[kind] for item in objects if isinstance(item.get(kind), dict)]
+def _objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
+    items = _items(listing, "nftables")
+    return [item[kind] for item in items if isinstance(item, dict) and isinstance(item.get(kind), dict)]
 
 
 def _items(data: Any, key: str) -> list[Any]:

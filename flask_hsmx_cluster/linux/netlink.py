@@ -377,7 +377,7 @@ class MonitorSocket:
         found: list[tuple[int, int, memoryview]] = []
         for _ in range(64):
             try:
-                found.extend(messages(self._socket.recv(1 << 16)))
+                found.extend(messages(self._socket.recv(_RECEIVE)))
             except BlockingIOError:
                 break
             except OSError:  # ENOBUFS: events were lost; the caller rereads the state

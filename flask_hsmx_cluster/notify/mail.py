@@ -13,10 +13,9 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
-from . import message as notify_message
 from .config import Target, mail_server
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, failure, said, trusting
-from .message import Message
+from .message import Message, body, subject
 
 #: The EHLO name. By default, smtplib would block on a DNS lookup of the host name.
 HELLO = "[127.0.0.1]"
@@ -76,14 +75,14 @@ def written(target: Target, message: Message) -> EmailMessage:
     mail = EmailMessage()
     mail["From"] = target.sender
     mail["To"] = ", ".join(target.recipients)
-    mail["Subject"] = notify_message.subject(message)
+    mail["Subject"] = subject(message)
     mail["Date"] = formatdate(localtime=False)
     plain = "".join(sign for sign in message.news[0].id if sign.isascii() and sign.isalnum())
     mail["Message-ID"] = f"<{plain or 'test'}.{len(message.news)}@hsmx-cluster.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
     if message.severity == "critical":
         mail["Importance"] = "high"
-    mail.set_content(notify_message.body(message))
+    mail.set_content(body(message))
     return mail
 
 

@@ -11,10 +11,9 @@ import time
 from typing import Any
 
 from ..http_tls import read_body
-from . import message as notify_message
 from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, failure, said, trusting
-from .message import Message
+from .message import Message, body, subject
 
 #: Maximum number of response bytes to read.
 ANSWER_READ = 4096
@@ -60,8 +59,8 @@ def content(message: Message) -> dict[str, Any]:
         "gateway": message.gateway,
         "sent_at": message.at,
         "severity": message.severity,
-        "title": notify_message.subject(message),
-        "text": notify_message.body(message),
+        "title": subject(message),
+        "text": body(message),
         "dropped": message.dropped,
         "news": [
             {"id": notice.id, "state": notice.kind, "key": notice.key, "alarm": notice.ident, "gateway": notice.gateway,

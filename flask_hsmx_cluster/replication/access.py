@@ -29,6 +29,7 @@ from .connections import (
     failures,
     fetch_one,
     read_file,
+    reload_configuration,
     write_file,
 )
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATIONS, SCHEMA
@@ -165,8 +166,7 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
             raise DatabaseFailure(
                 f"PostgreSQL does not read pg_hba.conf as it was meant: {wrong}", "Nothing was changed. See the file."
             )
-        with failures("PostgreSQL does not read its configuration anew"):
-            connection.execute("SELECT pg_reload_conf()")
+        reload_configuration(connection)
         return changed
     finally:
         if not connection.closed:
@@ -183,8 +183,7 @@ def remove_access(connection: Connection) -> bool:
     block, rest = _split(old)
     if block:
         write_file(connection, path, rest)
-        with failures("PostgreSQL does not read its configuration anew"):
-            connection.execute("SELECT pg_reload_conf()")
+        reload_configuration(connection)
     return bool(block)
 
 

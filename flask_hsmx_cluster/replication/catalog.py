@@ -146,20 +146,6 @@ class Column:
     fixed: bool
 
 
-def read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
-    """Return the columns of tables by the table's oid and their name. The search path must be ``pg_catalog``."""
-    rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
-    types = {
-        oid: Type(base, domain, operators, portable, oids, tuple(labels), tuple(incomparable))
-        for oid, base, domain, operators, portable, oids, labels, incomparable
-        in connection.execute(_TYPES, (list({row[1] for row in rows}),))
-    }  # fmt: skip
-    found: dict[int, dict[str, Column]] = defaultdict(dict)
-    for table, type_oid, name, *facts in rows:
-        found[table][name] = Column(types[type_oid], name, *facts)
-    return found
-
-
 class SchemaMismatch(ClusterError):
     """The two databases do not have the same shared tables and columns."""
 
@@ -363,6 +349,20 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
             raise SchemaMismatch(f"The table {remote} is missing here.", remedy)
         if missing := [column for column in remote.columns if column not in here.columns]:
             raise SchemaMismatch(f"The table {remote} has no column {', '.join(missing)} here.", remedy)
+    return found
+
+
+def read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
+    """Return the columns of tables by the table's oid and their name. The search path must be ``pg_catalog``."""
+    rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
+    types = {
+        oid: Type(base, domain, operators, portable, oids, tuple(labels), tuple(incomparable))
+        for oid, base, domain, operators, portable, oids, labels, incomparable
+        in connection.execute(_TYPES, (list({row[1] for row in rows}),))
+    }  # fmt: skip
+    found: dict[int, dict[str, Column]] = defaultdict(dict)
+    for table, type_oid, name, *facts in rows:
+        found[table][name] = Column(types[type_oid], name, *facts)
     return found
 
 

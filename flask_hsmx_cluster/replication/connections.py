@@ -179,6 +179,11 @@ def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
     return None if row is None else row[0]
 
 
+def reload_configuration(connection: Connection) -> None:
+    with failures("PostgreSQL does not read its configuration anew"):
+        connection.execute("SELECT pg_reload_conf()")
+
+
 def table(schema: str, name: str) -> sql.Identifier:
     """Return a qualified, quoted name."""
     return sql.Identifier(schema, name)

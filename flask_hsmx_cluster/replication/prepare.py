@@ -40,6 +40,7 @@ from .connections import (
     failures,
     fetch_one,
     read_file,
+    reload_configuration,
     remove_file,
     write_file,
 )
@@ -73,67 +74,6 @@ _ROLES = {
     APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
 }
 
-
-
-def alter(connection: Connection, values: Mapping[str, str]) -> None:
-    """Change settings with ``ALTER SYSTEM``, recording their original values first."""
-    present, former = _present(connection), _former(connection)
-    _note(connection, {**{name: present.get(name) for name in values}, **former})
-    for name, value in values.items():
-        _set(connection, name, value)
-
-
-def restore(connection: Connection) -> dict[str, str]:
-    """Restore the original settings, and return the values that were replaced.
-
-    Settings without which the server would not start with third-party replication slots are kept.
-    """
-    present, former = _present(connection), _former(connection)
-    if former:
-        _note(connection, former)
-    kept = (
-        {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
-    )
-    # Leaving a cluster leaves this empty entry behind.
-    if present.get("synchronous_standby_names") == "":
-        former["synchronous_standby_names"] = None
-    changed = {name: present[name] for name, value in former.items()
-               if name in present and present[name] != value and name not in kept}  # fmt: skip
-    for name in changed:
-        _set(connection, name, former[name])
-    return changed
-
-
-def _present(connection: Connection) -> dict[str, str]:
-    with failures("PostgreSQL's settings cannot be read"):
-        return dict(connection.execute(_PRESENT).fetchall())
-
-
-def _former(connection: Connection) -> dict[str, str | None]:
-    content = read_file(connection, data_file(connection, FORMER))
-    if content is not None:
-        return dict(json.loads(content))
-    present = _present(connection)
-    if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
-        return {}
-    # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
-    released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
-    return {name: None for name, value in released.items() if present.get(name) == value}
-
-
-def _note(connection: Connection, former: Mapping[str, str | None]) -> None:
-    path, content = data_file(connection, FORMER), json.dumps(former, indent=2).encode()
-    if read_file(connection, path) != content:
-        write_file(connection, path, content)
-
-
-def _set(connection: Connection, name: str, value: str | None) -> None:
-    setting = sql.Identifier(name)
-    with failures(f"{name} cannot be set"):
-        if value is None:
-            connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
-        else:
-            connection.execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(setting, sql.Literal(value)))
 
 
 @dataclass(frozen=True)
@@ -262,6 +202,67 @@ def _belong_together(certificate: bytes, key: bytes) -> bool:
 # ---- settings ----
 
 
+def alter(connection: Connection, values: Mapping[str, str]) -> None:
+    """Change settings with ``ALTER SYSTEM``, recording their original values first."""
+    present, former = _present(connection), _former(connection)
+    _note(connection, {**{name: present.get(name) for name in values}, **former})
+    for name, value in values.items():
+        _set(connection, name, value)
+
+
+def restore(connection: Connection) -> dict[str, str]:
+    """Restore the original settings, and return the values that were replaced.
+
+    Settings without which the server would not start with third-party replication slots are kept.
+    """
+    present, former = _present(connection), _former(connection)
+    if former:
+        _note(connection, former)
+    kept = (
+        {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
+    )
+    # Leaving a cluster leaves this empty entry behind.
+    if present.get("synchronous_standby_names") == "":
+        former["synchronous_standby_names"] = None
+    changed = {name: present[name] for name, value in former.items()
+               if name in present and present[name] != value and name not in kept}  # fmt: skip
+    for name in changed:
+        _set(connection, name, former[name])
+    return changed
+
+
+def _present(connection: Connection) -> dict[str, str]:
+    with failures("PostgreSQL's settings cannot be read"):
+        return dict(connection.execute(_PRESENT).fetchall())
+
+
+def _former(connection: Connection) -> dict[str, str | None]:
+    content = read_file(connection, data_file(connection, FORMER))
+    if content is not None:
+        return dict(json.loads(content))
+    present = _present(connection)
+    if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
+        return {}
+    # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
+    released = {setting.name: setting.value for setting in SETTINGS} | {"wal_receiver_timeout": "3s"}
+    return {name: None for name, value in released.items() if present.get(name) == value}
+
+
+def _note(connection: Connection, former: Mapping[str, str | None]) -> None:
+    path, content = data_file(connection, FORMER), json.dumps(former, indent=2).encode()
+    if read_file(connection, path) != content:
+        write_file(connection, path, content)
+
+
+def _set(connection: Connection, name: str, value: str | None) -> None:
+    setting = sql.Identifier(name)
+    with failures(f"{name} cannot be set"):
+        if value is None:
+            connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
+        else:
+            connection.execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(setting, sql.Literal(value)))
+
+
 def _settings(connection: Connection, listen: Sequence[Address], changes: list[Change]) -> bool:
     """Correct unsuitable settings; return whether a restart is needed."""
     present = configured(connection)
@@ -279,8 +280,7 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
 
 def _reloaded(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
     """Reload the configuration, and return the state of each setting."""
-    with failures("PostgreSQL does not read its configuration anew"):
-        connection.execute("SELECT pg_reload_conf()")
+    reload_configuration(connection)
     deadline = time.monotonic() + RELOAD_TIMEOUT_S
     while True:
         present = configured(connection)

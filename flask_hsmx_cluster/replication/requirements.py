@@ -15,7 +15,6 @@ from .access import Address, checked_addresses, present_access
 from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
-from .table_checks import check_scope, check_tables
 
 LEAST_VERSION = 15
 PREPARE = "Run `flask cluster database prepare` as root on this gateway."
@@ -171,8 +170,8 @@ def check(
         findings += look(connection)
     for address in listen:
         findings += _reached(address, int(fetch_one(connection, "SHOW port")))
-    findings += check_tables(connection, tables, declared)
-    return [*findings, *(check_scope(connection, declared) if declared else ())]
+    findings += table_checks.check_tables(connection, tables, declared)
+    return [*findings, *(table_checks.check_scope(connection, declared) if declared else ())]
 
 
 def check_server(connection: Connection) -> Iterator[Finding]:
@@ -356,8 +355,6 @@ def _refuses(address: str, port: int) -> bool:
     """Return whether a connection is refused. An unbound port may still be forwarded to a container."""
     try:
         socket.create_connection((address, port), _CONNECT_MOST_S).close()
-    except ConnectionRefusedError:
-        return True
-    except OSError:
-        return False
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
     return False

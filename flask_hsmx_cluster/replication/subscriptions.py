@@ -29,9 +29,12 @@ from .names import (
     SUBSCRIPTION_BULK,
     slot_name,
 )
+from .row_sql import identifiers
 from .schema import let_owners_read
 from .scope import Scope, TableScope
 from .sequences import Sequences
+
+log = logging.getLogger(__name__)
 
 #: The publications of each subscription.
 TAKES = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
@@ -70,7 +73,6 @@ SELECT gen_random_uuid(), schema_name, table_name FROM ({_NOW}) AS now
 WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 RETURNING table_name
 """
-log = logging.getLogger(__name__)
 #: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
 PATIENCE_S: Final = 5.0
 #: PostgreSQL restarts a terminated launcher after this time.
@@ -147,7 +149,7 @@ def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], pu
 
 
 def _published(scope: TableScope) -> sql.Composed:
-    columns = sql.SQL(" ({})").format(sql.SQL(", ").join(map(sql.Identifier, scope.columns)))
+    columns = sql.SQL(" ({})").format(identifiers(scope.columns))
     return sql.Composed(
         [
             sql.SQL("ONLY "),  # a table that inherits from it has a scope of its own
@@ -293,7 +295,7 @@ def subscribe(
                 ).format(
                     sql.Identifier(name),
                     sql.Literal(conninfo),
-                    sql.SQL(", ").join(map(sql.Identifier, TAKES[name])),
+                    identifiers(TAKES[name]),
                     sql.Identifier(slot_of(name, own_id)),
                     sql.Literal(enabled),
                     sql.Literal("on" if name == SUBSCRIPTION else "off"),
