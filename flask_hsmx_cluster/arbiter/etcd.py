@@ -25,7 +25,7 @@ STEP_S = 0.4
 #: Longest answer, bytes.
 ANSWER_MOST = 64 * 1024
 #: The key that the health probe reads. It need not exist.
-LOOKED_AT = "/hsmx-cluster/"
+PROBE_KEY = "/hsmx-cluster/"
 
 
 class NoAnswer(ClusterError):
@@ -37,8 +37,8 @@ class NoAnswer(ClusterError):
 class Etcd:
     """Holds one key under a lease for one owner. Not thread-safe."""
 
-    def __init__(self, stated: ArbiterConfig, step_s: float = STEP_S) -> None:
-        self._stated, self._step_s = stated, step_s
+    def __init__(self, config: ArbiterConfig, step_s: float = STEP_S) -> None:
+        self._config, self._step_s = config, step_s
         self._first = 0  # index of the member that answered last
         self._connection: http.client.HTTPConnection | None = None
         self._lease = ""
@@ -50,8 +50,8 @@ class Etcd:
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.load_verify_locations(self._stated.ca)
-        context.load_cert_chain(self._stated.certificate, self._stated.key, password="")  # never prompt
+        context.load_verify_locations(self._config.ca)
+        context.load_cert_chain(self._config.certificate, self._config.key, password="")  # never prompt
         return context
 
     def hold(self, key: str, owner: str, ttl_s: int) -> bool:
@@ -64,7 +64,7 @@ class Etcd:
             if _number(reply.get("TTL")) < ttl_s:
                 raise NoAnswer("it grants a shorter lease than asked for")
             self._lease = str(_number(reply.get("ID")))
-        name, value = _coded(key), _coded(owner)
+        name, value = _base64(key), _base64(owner)
         mine = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
         leased = {"key": name, "target": "LEASE", "result": "EQUAL", "lease": self._lease}
         absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
@@ -104,7 +104,7 @@ class Etcd:
 
         :raises NoAnswer: it is unavailable.
         """
-        reply = self._ask("/v3/kv/range", {"key": _coded(LOOKED_AT), "limit": "1"})
+        reply = self._ask("/v3/kv/range", {"key": _base64(PROBE_KEY), "limit": "1"})
         if not isinstance(reply.get("header"), dict):
             raise NoAnswer("it answers something else than etcd does")
 
@@ -120,38 +120,38 @@ class Etcd:
             raise NoAnswer("it answers something else than was asked")
         return _number(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
 
-    def _ask(self, path: str, question: dict[str, Any]) -> dict[str, Any]:
+    def _ask(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         """Try each member, starting with the one that answered last."""
         problems = []
-        for _ in self._stated.endpoints:
+        for _ in self._config.endpoints:
             try:
-                return self._ask_one(path, question)
+                return self._ask_one(path, request)
             except NoAnswer as error:
                 self.close()
-                problems.append(f"{self._stated.endpoints[self._first].removeprefix('https://')} {error.message}")
-                self._first = (self._first + 1) % len(self._stated.endpoints)
+                problems.append(f"{self._config.endpoints[self._first].removeprefix('https://')} {error.message}")
+                self._first = (self._first + 1) % len(self._config.endpoints)
         raise NoAnswer("; ".join(problems))
 
-    def _ask_one(self, path: str, question: dict[str, Any]) -> dict[str, Any]:
+    def _ask_one(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
         try:
-            return self._exchange(path, question)
+            return self._exchange(path, request)
         except ConnectionError:
             if not used_before:
                 raise NoAnswer("closes the connection") from None
         self.close()  # the server may have closed an idle connection
         try:
-            return self._exchange(path, question)
+            return self._exchange(path, request)
         except ConnectionError:
             raise NoAnswer("closes the connection") from None
 
-    def _exchange(self, path: str, question: dict[str, Any]) -> dict[str, Any]:
+    def _exchange(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
             self._connection = self._connect()
         connection = self._connection
         try:
             with _bounded(connection.sock, self._step_s):
-                connection.request("POST", path, json.dumps(question), {"Content-Type": "application/json"})
+                connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
                 with connection.getresponse() as answer:
                     content = read_body(answer, ANSWER_MOST + 1)
                     status = answer.status
@@ -162,7 +162,7 @@ class Etcd:
         except TimeoutError:
             raise NoAnswer("does not answer in time") from None
         except OSError as error:
-            raise NoAnswer(f"breaks off ({_said(error)})") from None
+            raise NoAnswer(f"breaks off ({_error_text(error)})") from None
         if len(content) > ANSWER_MOST:
             raise NoAnswer("answers more than etcd does")
         if status != 200:
@@ -177,17 +177,17 @@ class Etcd:
 
         :raises NoAnswer: connecting failed.
         """
-        host, port = address_of(self._stated.endpoints[self._first])
+        host, port = address_of(self._config.endpoints[self._first])
         try:
             context = self.context()
         except OSError as error:
-            raise NoAnswer(f"cannot be asked, as the certificates here are of no use ({_said(error)})") from None
+            raise NoAnswer(f"cannot be asked, as the certificates here are of no use ({_error_text(error)})") from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
         except TimeoutError:
             raise NoAnswer("does not answer in time") from None
         except OSError as error:
-            raise NoAnswer(f"cannot be reached ({_said(error)})") from None
+            raise NoAnswer(f"cannot be reached ({_error_text(error)})") from None
         try:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with _bounded(plain, self._step_s):
@@ -234,7 +234,7 @@ def _bounded(used: socket.socket, seconds: float) -> Iterator[None]:
         raise TimeoutError
 
 
-def _coded(text: str) -> str:
+def _base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
@@ -271,9 +271,9 @@ def _reason(content: bytes) -> str:
     return f": {reason}" if reason else ""
 
 
-def _said(error: OSError) -> str:
+def _error_text(error: OSError) -> str:
     return _clean(getattr(error, "reason", None) or error.strerror or type(error).__name__)
 
 
 def _clean(text: str) -> str:
-    return "".join(sign if sign.isprintable() else " " for sign in text)[:120]
+    return "".join(char if char.isprintable() else " " for char in text)[:120]

@@ -30,30 +30,30 @@ class ArbiterWorker:
         self._prompt, self._patient = prompt, patient
         self._messages: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
-        self._told: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
+        self._reported: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
 
     def run(self) -> None:
         """Serve both sockets until the agent closes one."""
-        for line, serve in ((self._prompt, self._messages.put), (self._patient, self._configure)):
-            threading.Thread(target=self._read, args=(line, serve), daemon=True).start()
-        look_at = boot_time_s()
+        for channel, serve in ((self._prompt, self._messages.put), (self._patient, self._configure)):
+            threading.Thread(target=self._read, args=(channel, serve), daemon=True).start()
+        probe_at = boot_time_s()
         while True:
             try:
-                message = self._messages.get(timeout=max(0.0, look_at - boot_time_s()))
+                message = self._messages.get(timeout=max(0.0, probe_at - boot_time_s()))
             except queue.Empty:
-                self._try(self._look)
+                self._try(self._probe)
             else:
-                waiting = [message, *self._others()]
+                waiting = [message, *self._drain()]
                 if None in waiting:
                     return
                 for number, request in enumerate(waiting):
                     later = {other["verb"] for other in waiting[number + 1 :] if other}
                     if request and not (request["verb"] == "ask" and later & {"ask", "leave"}):
                         self._carry_out(request)
-            look_at = boot_time_s() + LOOK_EVERY_S
+            probe_at = boot_time_s() + LOOK_EVERY_S
 
-    def _read(self, line: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
-        while (message := line.read()) is not None:
+    def _read(self, channel: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
+        while (message := channel.read()) is not None:
             serve(message)
         self._messages.put(None)
 
@@ -75,7 +75,7 @@ class ArbiterWorker:
         self._patient.write({"id": message["id"], "verb": message["verb"], **answer})
         self._messages.put({"verb": "look"})
 
-    def _others(self) -> Iterator[dict[str, Any] | None]:
+    def _drain(self) -> Iterator[dict[str, Any] | None]:
         """Drain the queue, so that superseded requests can be skipped."""
         with suppress(queue.Empty):
             while True:
@@ -89,7 +89,7 @@ class ArbiterWorker:
             case "leave":
                 self._leave()
             case "look":
-                self._try(self._look)
+                self._try(self._probe)
 
     def _ask(self, turn: int, key: str, owner: str, ttl_s: int) -> None:
         at, word = boot_time_s(), "silent"
@@ -109,7 +109,7 @@ class ArbiterWorker:
             with suppress(NoAnswer):
                 self._etcd.leave()
 
-    def _look(self) -> None:
+    def _probe(self) -> None:
         if self._etcd is not None:
             self._etcd.look()
 
@@ -120,8 +120,8 @@ class ArbiterWorker:
             now = True, ""
         except NoAnswer as error:
             now = False, error.message[:300]
-        if self._etcd is not None and now != self._told:
-            self._told = now
+        if self._etcd is not None and now != self._reported:
+            self._reported = now
             self._prompt.write({"event": "seen", "answers": now[0], "text": now[1]})
 
 

@@ -72,7 +72,7 @@ def without(copied: Container[str], lines: Iterable[str]) -> list[str]:
     return [item[0] for item in map(_DONE.fullmatch, lines) if item and (item[1] == "del." or item[3] not in copied)]
 
 
-def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
+def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
     """Return whether deleting files needs an operator's approval.
 
     :param here: number of local files.
@@ -88,7 +88,7 @@ def asks_first(deletions: int, here: int, allowed: int = 0, lately: int = 0, ask
     return asked or together > DELETIONS_MOST or together > DELETIONS_PART * (here + lately)
 
 
-def has_room(size: int, free: int) -> bool:
+def has_space(size: int, free: int) -> bool:
     """Return whether ``size`` bytes fit into ``free`` bytes. Old and new versions of a file briefly coexist."""
     return size + ROOM_LEFT <= free
 

@@ -18,7 +18,7 @@ from .config import Tree, excluder
 
 #: A file read this soon after a change may change again without new timestamps.
 _UNSURE_NS = 50_000_000
-_PIECE = 1024 * 1024
+_CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
 
 #: Inode, size, mtime and ctime.
@@ -55,7 +55,7 @@ class Manifest:
 
     def __init__(self, tree: Tree) -> None:
         self._root = os.fsencode(tree.path)
-        self._most = tree.file_mb * 1024 * 1024
+        self._max_size = tree.file_mb * 1024 * 1024
         self._excluded = excluder(tree.exclude)
         self._entries: dict[bytes, _Entry] = {}
         #: Links, special files and files that are too large.
@@ -76,7 +76,7 @@ class Manifest:
             above = waiting.pop()
             for name, status in self._list(above):
                 path = above + b"/" + name if above else name
-                if self._take(path, status, former.get(path)):
+                if self._record(path, status, former.get(path)):
                     waiting.append(path)
 
     def update(self, paths: set[bytes]) -> set[bytes]:
@@ -87,7 +87,7 @@ class Manifest:
             self.left_out.discard(path)
             self._unreadable.discard(path)
             with contextlib.suppress(OSError):  # deleted meanwhile
-                self._take(path, os.stat(self._full(path), follow_symlinks=False), None)
+                self._record(path, os.stat(self._full(path), follow_symlinks=False), None)
             after = self._entries.get(path)
             if (before and before.content) != (after and after.content):
                 changed.add(path)
@@ -152,13 +152,13 @@ class Manifest:
         except OSError:
             self._unreadable.add(directory or b".")
 
-    def _take(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
+    def _record(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
         """Record a path; return whether it is a directory."""
         if stat.S_ISDIR(status.st_mode):
             self._entries[path] = _Entry(_DIRECTORY)
             self.directories.add(path)
             return True
-        if not stat.S_ISREG(status.st_mode) or status.st_size > self._most:
+        if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
             self.left_out.add(path)
             return False
         stamp = _stamp(status)
@@ -180,7 +180,7 @@ class Manifest:
         found = hashlib.sha256()
         descriptor = os.open(self._full(path), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            while piece := os.read(descriptor, _PIECE):
+            while piece := os.read(descriptor, _CHUNK):
                 found.update(piece)
         finally:
             os.close(descriptor)

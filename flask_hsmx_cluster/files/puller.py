@@ -27,19 +27,19 @@ from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
-_WELL, _PARTLY, _GONE, _NOT_DELETED = 0, 23, 24, 25
+_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT = 0, 23, 24, 25
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
-_OWN_FAULT = (1, 3, 4, 11, 13, 22)
+_LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
 #: With more queued paths than this, a full pass is run instead.
 PATHS_MOST = 2000
 #: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
 PASSES_AT_ONCE = 4
 #: rsync's errors for a file truncated during the transfer. They are harmless: the truncation triggers another pass.
-_CUT = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
+_TRUNCATED = re.compile(rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files")
 
 
-class NoWay(ClusterError):
+class SourceUnreachable(ClusterError):
     """The peer is unreachable over this link, or the connection was lost."""
 
 
@@ -102,33 +102,33 @@ class Puller:
     """Updates the local copies while this gateway is passive.
 
     :param here: returns the number of local files in a tree; blocks until its first scan.
-    :param ended: called with a tree's name after each pass.
+    :param on_done: called with a tree's name after each pass.
     """
 
     def __init__(
-        self, rsync: str, places: StateFiles, here: Callable[[str], int], ended: Callable[[str], None] = lambda _: None
+        self, rsync: str, state: StateFiles, here: Callable[[str], int], on_done: Callable[[str], None] = lambda _: None
     ) -> None:
-        self._rsync, self._places, self._here, self._ended = rsync, places, here, ended
+        self._rsync, self._state, self._file_count, self._on_done = rsync, state, here, on_done
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
         self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
-        self._came: set[str] = set()  # fresh trees that only lack approval of their deletions
+        self._copied: set[str] = set()  # fresh trees that only lack approval of their deletions
         self._allowed: dict[str, int] = {}
         self._deleted: dict[str, list[tuple[float, int]]] = {}  # time and count of recent deletions
         self._new: dict[str, dict[str, float]] = {}  # recently created files, with their times
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
-        self._under_way: dict[str, PullProgress] = {}
+        self._running: dict[str, PullProgress] = {}
         self.results: dict[str, PullResult] = {}
 
     def configure(self, trees: Sequence[Tree], passive: bool) -> None:
         """Set the trees and the role. Running passes are aborted unless this gateway is passive."""
         with self._lock:
             if passive and not self._passive:
-                self._fresh, self._came = {tree.name for tree in trees}, set()
+                self._fresh, self._copied = {tree.name for tree in trees}, set()
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
@@ -144,7 +144,7 @@ class Puller:
             self._wanted.clear()
             self._allowed.clear()
             for process in self._processes:
-                _end(process)
+                _kill(process)
 
     def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
         """Queue passes.
@@ -158,7 +158,7 @@ class Puller:
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
                 # Named files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
-                paths = together(self._wanted.get((name, False), set()), trees[name])
+                paths = merge_paths(self._wanted.get((name, False), set()), trees[name])
                 self._wanted[name, paths is None] = paths
                 if repair:
                     self._repair.add(name)
@@ -172,7 +172,7 @@ class Puller:
     @property
     def busy(self) -> bool:
         """Whether a pass is running or queued."""
-        return bool(self._under_way or self._wanted)
+        return bool(self._running or self._wanted)
 
     def run(self) -> None:
         """Run queued passes indefinitely. May be called from several threads."""
@@ -193,26 +193,26 @@ class Puller:
             result.at, result.seconds = boot_time_s(), boot_time_s() - began
             with self._lock:
                 self.results[name] = result
-                del self._under_way[name]
+                del self._running[name]
                 self._lock.notify_all()
-            self._ended(name)
+            self._on_done(name)
 
     def _next(self) -> tuple[Tree, set[str] | None, bool]:
         """Wait for a pass that can begin; return its tree, its paths, and whether contents are compared."""
         with self._lock:
-            while not (due := [key for key in self._wanted if key[0] not in self._under_way]):
+            while not (due := [key for key in self._wanted if key[0] not in self._running]):
                 self._lock.wait()
             name, paths = due[0][0], self._wanted.pop(due[0])
             if name in self._fresh:
                 paths = None
             if repair := paths is None and name in self._repair:
                 self._repair.discard(name)
-            self._under_way[name] = PullProgress(name)
+            self._running[name] = PullProgress(name)
             return self._trees[name], paths, repair
 
     def as_dict(self) -> dict[str, Any]:
         with self._lock:
-            progress = next(iter(self._under_way.values()), None)  # the oldest
+            progress = next(iter(self._running.values()), None)  # the oldest
         return {
             "results": {name: asdict(result) for name, result in list(self.results.items())},
             "progress": asdict(progress) if progress else None,
@@ -228,11 +228,11 @@ class Puller:
                 self._prepare(tree)
                 result.host = source.host
                 if paths is None:
-                    self._whole(tree, source, repair, result)
+                    self._pull_tree(tree, source, repair, result)
                 else:
-                    self._some(tree, source, paths, result)
+                    self._pull_paths(tree, source, paths, result)
                 return
-            except NoWay as error:  # the next link resumes the transfer
+            except SourceUnreachable as error:  # the next link resumes the transfer
                 failures.append(f"{source.host}: {error.message}")
         why = "; ".join(failures) or "no link"
         raise ClusterError(f"The other gateway could not be reached for its files ({why}).",
@@ -253,31 +253,31 @@ class Puller:
             raise ClusterError(f"{tree.path} cannot be written: {error.strerror}.",
                                "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
 
-    def _whole(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        here, former = self._here(tree.name), self.results.get(tree.name)  # first: the scan writes the filter rules
-        files = str(self._places.rules(tree)), str(self._places.protected(tree))
+    def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
+        here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
+        files = str(self._state.rules(tree)), str(self._state.protected(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
         lines, named = self._dry_run(dry, tree, source, result)
         since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
         plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
-        if not dry_run.has_room(plan.size, _free(tree.path)):
+        if not dry_run.has_space(plan.size, _free(tree.path)):
             raise ClusterError(f"There is no room for {plan.size:,} bytes of {tree.name}.", "Make room on the disk.")
         with self._lock:
-            asks = dry_run.asks_first(
+            asks = dry_run.needs_approval(
                 plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
                 bool(former and former.asks),
             )  # fmt: skip
-            progress = self._under_way[tree.name]
+            progress = self._running[tree.name]
             progress.of_files, progress.of_size = plan.files, plan.size
         if asks:
             result.asks, result.of, result.examples = plan.deleted_files, here, plan.examples
         fresh = tree.name in self._fresh
         if not fresh:
             self._note_new(tree, plan.coming)
-        keeps = fresh and not (asks and tree.name in self._came)  # local files are backed up only once
-        backup = self._places.new_aside(tree.name) if keeps else None
-        if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_room(
+        keeps = fresh and not (asks and tree.name in self._copied)  # local files are backed up only once
+        backup = self._state.new_backup(tree.name) if keeps else None
+        if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_space(
             plan.replaced, _free(str(backup.parent))
         ):
             raise ClusterError(
@@ -287,15 +287,15 @@ class Puller:
             )
         if plan.files or plan.deletions:
             argv = pull(self._rsync, source, tree, *files, delete_most=0 if asks else plan.deletions,
-                        aside=str(backup or ""), checksum=repair)  # fmt: skip
-            self._carry_out(argv, tree, result)
+                        backup_dir=str(backup or ""), checksum=repair)  # fmt: skip
+            self._transfer(argv, tree, result)
         if backup is not None and backup.exists():
             result.aside = str(backup)
-            self._places.bound_asides(tree.name)
-        _sweep(tree)
+            self._state.prune_backups(tree.name)
+        _remove_staging(tree)
         with self._lock:
             if asks and not result.partly:
-                self._came.add(tree.name)
+                self._copied.add(tree.name)
             elif not asks:
                 self._fresh.discard(tree.name)
                 if self._allowed.pop(tree.name, None) is None:
@@ -309,8 +309,8 @@ class Puller:
         if tree.name in self._fresh:  # replaced files must be backed up first
             return list(self._lines(dry)), set()
         key, named = (tree.name, False), set[str]()
-        with ThreadPoolExecutor(1, "dry run") as beside:
-            lines = beside.submit(lambda: list(self._lines(dry)))
+        with ThreadPoolExecutor(1, "dry run") as executor:
+            lines = executor.submit(lambda: list(self._lines(dry)))
             lines.add_done_callback(lambda _: self._wake())
             while not lines.done():
                 with self._lock:
@@ -320,12 +320,12 @@ class Puller:
                     paths = self._wanted.pop(key, None)
                 if paths:
                     try:
-                        self._some(tree, source, paths, result)
-                    except NoWay:  # retry over the next link
+                        self._pull_paths(tree, source, paths, result)
+                    except SourceUnreachable:  # retry over the next link
                         self.want(self._sources, {tree.name: sorted(paths)})
                         raise
                     named |= paths
-                    self._ended(tree.name)
+                    self._on_done(tree.name)
         return lines.result(), named
 
     def _wake(self) -> None:
@@ -343,13 +343,13 @@ class Puller:
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
         self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
 
-    def _some(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        files = str(self._places.rules(tree)), str(self._places.protected(tree))
+    def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
+        files = str(self._state.rules(tree)), str(self._state.protected(tree))
         argv = pull(self._rsync, source, tree, *files, paths=True)
         self._note_new(tree, paths)
-        self._carry_out(argv, tree, result, b"".join(os.fsencode(path) + b"\0" for path in sorted(paths)))
+        self._transfer(argv, tree, result, b"".join(os.fsencode(path) + b"\0" for path in sorted(paths)))
 
-    def _carry_out(self, argv: list[str], tree: Tree, result: PullResult, given: bytes = b"") -> None:
+    def _transfer(self, argv: list[str], tree: Tree, result: PullResult, given: bytes = b"") -> None:
         try:
             with contextlib.closing(self._lines(argv, given, result)) as lines:
                 for line in lines:
@@ -357,18 +357,18 @@ class Puller:
                         self._arrived(tree, *how_far, result)
                     elif line.startswith("del.") and not line.endswith("/"):
                         result.deleted += 1
-        except (NoWay, Stopped):
+        except (SourceUnreachable, Stopped):
             raise  # keep partial files for resuming
         except ClusterError:
-            _sweep(tree)  # partial files would block a full disk
+            _remove_staging(tree)  # partial files would block a full disk
             raise
 
     def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
         """Record progress and check free space: more may arrive than the dry run predicted."""
         result.files, result.size = files, size
-        progress = self._under_way[tree.name]
+        progress = self._running[tree.name]
         progress.files, progress.size = files, size
-        if not dry_run.has_room(0, _free(tree.path)):
+        if not dry_run.has_space(0, _free(tree.path)):
             raise ClusterError(f"The copy of {tree.name} was ended: the disk is nearly full.", "Make room on the disk.")
 
     def _lines(
@@ -397,23 +397,24 @@ class Puller:
                 code = process.wait()
             finally:
                 with self._lock:
-                    _end(process)
+                    _kill(process)
                     self._processes.discard(process)
                 process.wait()
             errors.seek(0)
             complaints = errors.read(4000)
-        said = _words(complaints)
+        message = _error_text(complaints)
         if not self._passive:
             raise Stopped("ended")
-        if code in (_PARTLY, _GONE) and result is not None:
-            result.partly = said if code == _PARTLY and not all(map(_CUT.search, complaints.splitlines())) else ""
-        elif code in _OWN_FAULT:
-            raise ClusterError(f"The copy failed: {said}", "See the agent's log and the disk.")
-        elif code not in (_WELL, _PARTLY, _GONE, _NOT_DELETED):
-            raise NoWay(said or f"rsync ended with {code}")
+        if code in (_PARTIAL, _VANISHED) and result is not None:
+            harmless = all(map(_TRUNCATED.search, complaints.splitlines()))
+            result.partly = message if code == _PARTIAL and not harmless else ""
+        elif code in _LOCAL_ERRORS:
+            raise ClusterError(f"The copy failed: {message}", "See the agent's log and the disk.")
+        elif code not in (_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT):
+            raise SourceUnreachable(message or f"rsync ended with {code}")
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _kill(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
@@ -425,14 +426,14 @@ def _environment() -> dict[str, str]:
     return {**kept, "LC_ALL": "C"}
 
 
-def together(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
+def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
     """Merge queued and newly changed paths. None stands for the whole tree."""
     if waiting is None or paths is None or len(found := waiting.union(paths)) > PATHS_MOST:
         return None
     return found
 
 
-def _sweep(tree: Tree) -> None:
+def _remove_staging(tree: Tree) -> None:
     """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
     waiting = [tree.path]
     while waiting:  # iterative, so depth is unlimited
@@ -456,8 +457,8 @@ def _split(descriptor: int) -> Iterator[str]:
         yield rest.decode(errors="replace")
 
 
-def _words(said: bytes) -> str:
-    lines = [line for line in said.decode(errors="replace").splitlines() if line.strip()]
+def _error_text(message: bytes) -> str:
+    lines = [line for line in message.decode(errors="replace").splitlines() if line.strip()]
     return "".join(filter(str.isprintable, "; ".join(lines)))[:400]
 
 

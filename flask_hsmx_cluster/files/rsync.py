@@ -86,7 +86,7 @@ def serve_text(
 
 def pull(
     rsync: str, source: Source, tree: Tree, rules: str, protected: str, *, paths: bool = False, dry: bool = False,
-    delete_most: int = 0, aside: str = "", checksum: bool = False,
+    delete_most: int = 0, backup_dir: str = "", checksum: bool = False,
 ) -> list[str]:
     """Return the command that updates the local copy of a tree.
 
@@ -98,7 +98,7 @@ def pull(
     :param paths: only copy the NUL-terminated paths on standard input.
     :param dry: make a dry run.
     :param delete_most: the maximum number of deletions.
-    :param aside: the backup directory for replaced and deleted files; empty for no backup.
+    :param backup_dir: the backup directory for replaced and deleted files; empty for no backup.
     :param checksum: compare contents instead of sizes and times.
     """
     argv = [
@@ -116,8 +116,8 @@ def pull(
         argv += ["--from0", "--files-from=-", "--ignore-missing-args", "--ignore-times"]
     if delete_most:
         argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={delete_most}"]
-    if aside and not dry:
-        argv += ["--backup", f"--backup-dir={aside}"]
+    if backup_dir and not dry:
+        argv += ["--backup", f"--backup-dir={backup_dir}"]
     if checksum:
         argv.append("--checksum")
     return [*argv, *source.argv(tree.name), f"{tree.path}/"]

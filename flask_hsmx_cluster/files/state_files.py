@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 #: Backups kept per tree.
 ASIDES_MOST = 10
 #: Matches the names of backups. Other entries belong to an administrator and are kept.
-_ASIDE = re.compile(r"\d{6,18}-")
+_BACKUP = re.compile(r"\d{6,18}-")
 
 
 @dataclass(frozen=True)
@@ -137,20 +137,20 @@ class StateFiles:
             if path.is_file():
                 path.unlink()
 
-    def new_aside(self, tree: str) -> Path:
+    def new_backup(self, tree: str) -> Path:
         """Return the path for a new backup directory. Backups are numbered, since the wall clock may go back."""
         (self.directory / "aside" / tree).mkdir(mode=0o700, parents=True, exist_ok=True)
-        number = max((_number(former) for former in self._asides(tree)), default=0) + 1
+        number = max((_number(former) for former in self._backups(tree)), default=0) + 1
         time_of_day = time.strftime("%Y-%m-%dT%H.%M.%SZ", time.gmtime())
         return self.directory / "aside" / tree / f"{number:06}-{time_of_day}"
 
-    def bound_asides(self, tree: str) -> None:
+    def prune_backups(self, tree: str) -> None:
         """Delete a tree's oldest backups beyond the limit."""
-        for former in sorted(self._asides(tree), key=_number)[:-ASIDES_MOST]:
+        for former in sorted(self._backups(tree), key=_number)[:-ASIDES_MOST]:
             shutil.rmtree(former, ignore_errors=True)
 
-    def _asides(self, tree: str) -> list[Path]:
-        return [path for path in (self.directory / "aside" / tree).iterdir() if _ASIDE.match(path.name)]
+    def _backups(self, tree: str) -> list[Path]:
+        return [path for path in (self.directory / "aside" / tree).iterdir() if _BACKUP.match(path.name)]
 
 
 def _number(backup: Path) -> int:

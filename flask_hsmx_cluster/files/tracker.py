@@ -69,7 +69,7 @@ class OpenFiles:
         for path in closed:
             self._changed_at.pop(path, None)
             self._closed.append((path, now))
-        due = {path for path in self._written if self._rested(path, now)}
+        due = {path for path in self._written if self._is_due(path, now)}
         self._written -= due
         self.changed(due - closed, now)
         return due
@@ -98,7 +98,7 @@ class OpenFiles:
         """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
-    def _rested(self, path: bytes, now: float) -> bool:
+    def _is_due(self, path: bytes, now: float) -> bool:
         return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_PER_S
 
 
@@ -108,8 +108,8 @@ class Tracker:
     :param on_change: called with the tree's name and the changed files, or None if a full pass is needed.
     """
 
-    def __init__(self, tree: Tree, places: StateFiles, say: Callable[[str, set[bytes] | None], None]) -> None:
-        self._tree, self._places, self._say = tree, places, say
+    def __init__(self, tree: Tree, state: StateFiles, on_change: Callable[[str, set[bytes] | None], None]) -> None:
+        self._tree, self._state, self._on_change = tree, state, on_change
         self._manifest = Manifest(tree)
         self._watch = Inotify(os.fsencode(tree.path), self._manifest.is_excluded)
         self._open = OpenFiles(self._manifest)
@@ -154,9 +154,9 @@ class Tracker:
             if changed:
                 self.summary = self._summarised()
             if there := set(filter(self._manifest.has, changed)):
-                self._say(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
+                self._on_change(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
             if (whole and self._read(now)) or changed - there:  # deletions need a full pass
-                self._say(self._tree.name, None)
+                self._on_change(self._tree.name, None)
             return changes != Changes()
 
     def _update(self, changes: Changes, now: float) -> set[bytes]:
@@ -171,7 +171,7 @@ class Tracker:
             self._open.changed(unreported, now)
             changed |= unreported
         if looked or changed:  # update rsync's filter rules before the peer is notified
-            self._places.leave_out(self._tree, manifest.left_out)
+            self._state.leave_out(self._tree, manifest.left_out)
         return changed
 
     def _read(self, now: float) -> bool:
@@ -186,7 +186,7 @@ class Tracker:
             manifest.read()
             if manifest.directories <= known:
                 break
-        self._places.leave_out(self._tree, manifest.left_out)
+        self._state.leave_out(self._tree, manifest.left_out)
         self.summary, self._read_at = self._summarised(), now
         self.known.set()
         return (self.summary, manifest.directories) != before

@@ -33,19 +33,19 @@ from .tracker import Tracker
 log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
-TOLD_APART_S = 0.04
+REPORT_INTERVAL_S = 0.04
 #: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
-LAST_WRITES_S, OF_LATE_S = 0.4, 2.0
+LAST_WRITES_S, RECENT_S = 0.4, 2.0
 #: Hashing must not compete with the heartbeat.
 NICENESS = 5
 #: Time between SIGTERM and SIGKILL for an rsync daemon.
-ENDS_WITHIN_S = 2.0
+STOP_TIMEOUT_S = 2.0
 _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
 _CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
 
 
 
-def offer(path: Path, steps: Steps) -> None:
+def serve_steps(path: Path, steps: Steps) -> None:
     """Listen for the services worker, which requests role-change steps by name. Closing a connection means "done".
 
     :param path: in a directory that only the agent's user may enter.
@@ -59,14 +59,14 @@ def offer(path: Path, steps: Steps) -> None:
         listener.close()
         log.warning("A hand-over will not wait for files: %s cannot be made (%s)", path, error)
     else:
-        threading.Thread(target=_serve, args=(listener, steps), name="steps", daemon=True).start()
+        threading.Thread(target=_accept_steps, args=(listener, steps), name="steps", daemon=True).start()
 
 
-def _serve(listener: socket.socket, steps: Steps) -> None:
+def _accept_steps(listener: socket.socket, steps: Steps) -> None:
     while True:
-        line, _ = listener.accept()
-        with line, suppress(OSError):
-            if step := steps.get(line.recv(64)):
+        connection, _ = listener.accept()
+        with connection, suppress(OSError):
+            if step := steps.get(connection.recv(64)):
                 step()
 
 
@@ -78,12 +78,12 @@ class FilesWorker:
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
-        self._told_at: dict[str, float] = {}  # by tree
-        self._there: dict[str, str] = {}  # the passive gateway's digests
+        self._reported_at: dict[str, float] = {}  # by tree
+        self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
         self._compared = threading.Condition()
         self._files: Files | None = None
         self._trackers: dict[str, Tracker] = {}
-        self._places: StateFiles | None = None
+        self._state: StateFiles | None = None
         self._puller: Puller | None = None
         self._transport = self._role = ""
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
@@ -91,9 +91,9 @@ class FilesWorker:
     def run(self) -> None:
         """Serve until the agent disconnects."""
         while (message := self._patient.read()) is not None:
-            self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
+            self._patient.write({"id": message["id"], "verb": message["verb"], **self._handle(message)})
 
-    def _carry_out(self, message: Mapping[str, Any]) -> dict[str, Any]:
+    def _handle(self, message: Mapping[str, Any]) -> dict[str, Any]:
         verbs: dict[str, Callable[..., dict[str, Any]]] = {
             "configure": self._configure, "look": self._look, "pull": self._pull, "allow": self._allow,
             "forget": self._forget,
@@ -120,18 +120,18 @@ class FilesWorker:
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError("rsync is not installed: files are not copied.", "Install rsync.")
-        self._places = self._places or StateFiles(state_dir)
-        key, secret = self._places.make_keys()
-        self._places.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
+        self._state = self._state or StateFiles(state_dir)
+        key, secret = self._state.make_keys()
+        self._state.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
         if self._puller is None:
-            self._puller = Puller(rsync, self._places, self._files_here, self._pulled)
+            self._puller = Puller(rsync, self._state, self._files_here, self._pulled)
             for _ in range(PASSES_AT_ONCE):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
             offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
-            offer(self._places.home / STEPS_SOCKET, offered)
+            serve_steps(self._state.home / STEPS_SOCKET, offered)
         self._transport, self._role = way, role
         if declared != self._files:
-            self._track(declared, self._places)
+            self._track(declared, self._state)
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
@@ -152,13 +152,13 @@ class FilesWorker:
                 former = self._daemons.pop(address)
                 former.terminate()
                 try:
-                    former.wait(ENDS_WITHIN_S)
+                    former.wait(STOP_TIMEOUT_S)
                 except subprocess.TimeoutExpired:
                     former.kill()
                     former.wait()
         for address in addresses:
-            if address not in self._daemons and self._places is not None:
-                argv = daemon(rsync, str(self._places.serve_configuration(True)), address, port)
+            if address not in self._daemons and self._state is not None:
+                argv = daemon(rsync, str(self._state.serve_configuration(True)), address, port)
                 self._daemons[address] = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
                 )
@@ -167,7 +167,7 @@ class FilesWorker:
         """Return the status. ``there`` has the peer's latest digests."""
         if there is not None:
             with self._compared:
-                self._there = there
+                self._peer_digests = there
                 self._compared.notify_all()
         known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
         return {
@@ -183,9 +183,9 @@ class FilesWorker:
         self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
     ) -> dict[str, Any]:
         """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
-        if self._puller is None or self._places is None or self._files is None:
+        if self._puller is None or self._state is None or self._files is None:
             raise ClusterError("Files are not set up yet.")
-        files, directory = self._files, str(self._places.directory)
+        files, directory = self._files, str(self._state.directory)
         ssh = shutil.which("ssh")
         sources = []
         for local, host in routes:
@@ -194,7 +194,7 @@ class FilesWorker:
                     raise ClusterError("ssh is not installed: files are not copied.", "Install openssh-client.")
                 sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
             else:
-                password = str(self._places.password)
+                password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
         self._puller.want(sources, trees, repair)
         return {}
@@ -206,8 +206,8 @@ class FilesWorker:
 
     # -- local changes ----------------------------------------------------------------------------------------
 
-    def _track(self, files: Files, places: StateFiles) -> None:
-        trackers = {tree.name: Tracker(tree, places, self._say) for tree in files.trees}
+    def _track(self, files: Files, state: StateFiles) -> None:
+        trackers = {tree.name: Tracker(tree, state, self._report_change) for tree in files.trees}
         for former in self._trackers.values():
             former.end()
         self._files, self._trackers = files, trackers
@@ -223,31 +223,31 @@ class FilesWorker:
     def _pulled(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting
             tracker.catch_up(boot_time_s())
-        self._tell(event="pulled", tree=tree)
+        self._send(event="pulled", tree=tree)
 
     def _deliver(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
         began, trackers = boot_time_s(), self._trackers
         for tracker in trackers.values():
             tracker.catch_up(began)
-        late = [name for name in trackers if began - self._told_at.get(name, float("-inf")) < OF_LATE_S]
+        late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_S]
 
         def delivered() -> bool:
-            return all(self._there.get(name) == trackers[name].summary.digest for name in late)
+            return all(self._peer_digests.get(name) == trackers[name].summary.digest for name in late)
 
         with self._compared:
             if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
                 log.info("The hand-over goes on before the last writes to the files %s are confirmed", ", ".join(late))
 
-    def _say(self, tree: str, paths: set[bytes] | None) -> None:
+    def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
         with self._lock:
             self._revision += 1
             if self._role == "active":
-                time.sleep(max(0.0, max(self._told_at.values(), default=0.0) + TOLD_APART_S - boot_time_s()))
-                self._told_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
-                self._tell(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+                time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
+                self._reported_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
+                self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
 
-    def _tell(self, **message: Any) -> None:
+    def _send(self, **message: Any) -> None:
         with suppress(OSError):  # the main loop notices a disconnected agent
             self._prompt.write(message)
 

@@ -22,7 +22,7 @@ USES = {
 }
 #: Maximum number of kernel rules to examine.
 MOST_RULES = 5000
-_SILENT = {"counter", "log", "comment", "limit"}
+_IGNORED_STATEMENTS = {"counter", "log", "comment", "limit"}
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
-            note = "".join(sign for sign in str(rule.get("note") or "")[:64] if sign.isprintable())
+            note = "".join(char for char in str(rule.get("note") or "")[:64] if char.isprintable())
             where = f"rule {number}" + (f" (“{note}”)" if note else "")
             found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError) as error:
@@ -103,7 +103,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
 
 
 
-class _Unclear(Exception):
+class _UnsupportedRule(Exception):
     """The rule cannot be evaluated."""
 
 
@@ -129,9 +129,9 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
         if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
         try:
-            found += _read(rule, {name: elements for (family, table, name), elements in sets.items()
+            found += _parse_rule(rule, {name: elements for (family, table, name), elements in sets.items()
                                   if (family, table) == place[:2]})  # fmt: skip
-        except (_Unclear, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
+        except (_UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
             continue
     return found
 
@@ -147,12 +147,12 @@ def closes(listing: Any) -> bool:
     )
 
 
-def _read(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]:
+def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]:
     protocol, ports, sources, accepts = "", None, None, False
     for part in _items(rule, "expr"):
         (kind, content), *more = part.items()
-        if more or (kind not in _SILENT and kind not in ("match", "accept")):
-            raise _Unclear
+        if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
+            raise _UnsupportedRule
         if kind == "accept":
             accepts = True
         if kind != "match":
@@ -163,13 +163,13 @@ def _read(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]
         if content["op"] == "!=" and (meta in ("iif", "iifname") or field == "saddr"):
             continue  # "all but one" counts as any source
         if content["op"] not in ("==", "in"):
-            raise _Unclear
+            raise _UnsupportedRule
         if left.get("ct", {}).get("key") == "state" and "new" in (
             right if isinstance(right, list) else _elements(right, sets)):
             continue  # fmt: skip
         if meta in ("iif", "iifname"):
             if right == "lo":
-                raise _Unclear
+                raise _UnsupportedRule
         elif meta == "l4proto" and right in ("tcp", "udp"):
             protocol = right
         elif meta == "l4proto" and set(right.get("set", ())) <= {"tcp", "udp"}:
@@ -180,11 +180,11 @@ def _read(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]
         elif field == "saddr":
             sources = tuple(_networks(right, sets))
         elif meta != "nfproto" and field not in ("daddr",):
-            raise _Unclear
+            raise _UnsupportedRule
     if accepts and ports != () and sources != ():
         chain = f"the packet rule in table {rule['family']} {rule['table']}, chain {rule['chain']}"
         note = rule.get("comment")
-        yield Allowed(protocol, ports or (), sources or (), _plain(chain + (f" (“{note}”)" if note else "")))
+        yield Allowed(protocol, ports or (), sources or (), _printable(chain + (f" (“{note}”)" if note else "")))
 
 
 def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
@@ -225,5 +225,5 @@ def _items(data: Any, key: str) -> list[Any]:
     return found if isinstance(found, list) else []
 
 
-def _plain(text: str) -> str:
-    return "".join(sign for sign in text[:200] if sign.isprintable())
+def _printable(text: str) -> str:
+    return "".join(char for char in text[:200] if char.isprintable())

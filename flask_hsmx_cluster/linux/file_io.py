@@ -53,14 +53,14 @@ def create(name: str, *, inherited: bool = False, size: int = 0) -> int:
     :param size: fixed size in bytes; 0 lets it grow.
     """
     flags = (0 if inherited else _CLOSE_ON_EXEC) | (_ALLOW_SEALING if size else 0)
-    descriptor = os.memfd_create(name, flags) if hasattr(os, "memfd_create") else _by_the_c_library(name, flags)
+    descriptor = os.memfd_create(name, flags) if hasattr(os, "memfd_create") else _libc_memfd_create(name, flags)
     if size:
         os.ftruncate(descriptor, size)
         fcntl.fcntl(descriptor, _ADD_SEALS, _SEAL_GROW | _SEAL_SHRINK)
     return descriptor
 
 
-def _by_the_c_library(name: str, flags: int) -> int:
+def _libc_memfd_create(name: str, flags: int) -> int:
     """Fallback for Python builds against an old C library, such as conda-forge's."""
     import ctypes  # imported late to save memory
 

@@ -74,7 +74,7 @@ class _Scapy:
     """The scapy subprocess. It answers each line with a line and exits with its parent."""
 
     def __init__(self) -> None:
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._process: subprocess.Popen[str] | None = None
         self._end: threading.Timer | None = None
 
@@ -83,7 +83,7 @@ class _Scapy:
 
         :raises OSError: it cannot be started.
         """
-        with self._turn:
+        with self._lock:
             if self._process is not None and (answer := self._answer(self._process, line)):
                 return answer
             self._process = subprocess.Popen(

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from ..errors import NetworkError
 from .bpf import attach_filter
 
-_PACKAGE = "pyroute2"
+_PYROUTE2 = "pyroute2"
 _HEADER = struct.Struct("=IHHII")
 _ERROR = struct.Struct("=i")
 _SEQUENCE = struct.Struct("=I")
@@ -47,21 +47,21 @@ _FOREVER = 0xFFFFFFFF
 
 def _import_messages() -> tuple[Any, ...]:
     """Import pyroute2's message classes (4 MB) without its ``__init__`` (22 MB with 0.9, of the agent's 70)."""
-    spec = importlib.util.find_spec(_PACKAGE)
-    if _PACKAGE not in sys.modules and spec is not None and spec.submodule_search_locations:
-        bare = types.ModuleType(_PACKAGE)
+    spec = importlib.util.find_spec(_PYROUTE2)
+    if _PYROUTE2 not in sys.modules and spec is not None and spec.submodule_search_locations:
+        bare = types.ModuleType(_PYROUTE2)
         bare.__path__ = list(spec.submodule_search_locations)
         bare.__spec__ = spec
-        sys.modules[_PACKAGE] = bare
+        sys.modules[_PYROUTE2] = bare
         try:
-            return _classes()
+            return _message_classes()
         finally:
             # A later ``import pyroute2`` gets the complete package.
-            del sys.modules[_PACKAGE]
-    return _classes()
+            del sys.modules[_PYROUTE2]
+    return _message_classes()
 
 
-def _classes() -> tuple[Any, ...]:
+def _message_classes() -> tuple[Any, ...]:
     from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
     from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
     from pyroute2.netlink.rtnl.rtmsg import rtmsg

@@ -114,9 +114,9 @@ def checked_port(name: object) -> str:
 
 def own_addresses() -> list[Address]:
     """Return this machine's permanent addresses, which excludes the shared ones."""
-    said = run("ip", "-json", "address", "show") or "[]"
+    output = run("ip", "-json", "address", "show") or "[]"
     try:
-        ports = json.loads(said, strict=False)  # interface names may contain control characters
+        ports = json.loads(output, strict=False)  # interface names may contain control characters
         return [
             ip_address(found["local"])
             for port in ports

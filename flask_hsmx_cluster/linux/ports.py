@@ -80,7 +80,7 @@ def read_ports(requests: RequestSocket) -> list[Port]:
         kind = (info.get_attr("IFLA_INFO_KIND") if info else None) or "ethernet"
         found.append(
             Port(
-                name=_fit_to_show(link.get_attr("IFLA_IFNAME")),
+                name=_printable(link.get_attr("IFLA_IFNAME")),
                 index=link["index"],
                 mac=link.get_attr("IFLA_ADDRESS") or "",
                 kind=kind,
@@ -92,10 +92,10 @@ def read_ports(requests: RequestSocket) -> list[Port]:
     return found
 
 
-def _fit_to_show(name: str | bytes) -> str:
+def _printable(name: str | bytes) -> str:
     """Make an interface name printable; Linux allows almost any bytes. An altered name is invalid in settings."""
     text = name.decode(errors="replace") if isinstance(name, bytes) else name
-    return "".join(sign if sign.isprintable() else "\N{REPLACEMENT CHARACTER}" for sign in text)
+    return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
 #: Sysctls of a port that carries a shared address.

@@ -22,14 +22,14 @@ from .message import Message
 
 #: Address space limit against oversized replies, bytes.
 MEMORY = 512 * 1024 * 1024
-_WAYS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
+_TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
     """Send a message and return the result."""
     try:
         target, message = Target.from_dict(request["target"]), Message.from_dict(request["message"])
-        return {"ok": True, "answer": _WAYS[target.kind](target, message)}
+        return {"ok": True, "answer": _TRANSPORTS[target.kind](target, message)}
     except PartlyDelivered as partly:
         return {"ok": True, "answer": partly.message, "flaw": partly.flaw, "later": list(partly.later)}
     except ClusterError as error:
@@ -43,14 +43,14 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
     request = json.load(sys.stdin)
     within_s = max(ALL_S, int(request.get("within_s", 0)))
-    signal.signal(signal.SIGALRM, partial(_too_late, within_s))
+    signal.signal(signal.SIGALRM, partial(_on_timeout, within_s))
     signal.alarm(within_s)
     result = answer(request)
     signal.alarm(0)
     print(json.dumps(result))
 
 
-def _too_late(within_s: int, *_: object) -> None:
+def _on_timeout(within_s: int, *_: object) -> None:
     raise DeliveryFailed(f"The server kept us waiting for more than {within_s} s.", "See its log for what is slow.")
 
 

@@ -73,13 +73,13 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
         return DeliveryFailed(f"There is no {host} on this gateway.", "Does a syslog daemon run?")
     if isinstance(error, OSError) and error.strerror:
         return DeliveryFailed(f"{where} cannot be reached: {error.strerror}.", "Is it reachable from this gateway?")
-    return DeliveryFailed(f"{where} answered something unexpected: {said(str(error) or type(error).__name__)}")
+    return DeliveryFailed(f"{where} answered something unexpected: {excerpt(str(error) or type(error).__name__)}")
 
 
-def said(answer: str | bytes) -> str:
+def excerpt(answer: str | bytes) -> str:
     """Shorten a server's reply to one printable line."""
     text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
-    text = " ".join("".join(sign if sign.isprintable() else " " for sign in text[: 4 * ANSWER_MOST]).split())
+    text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * ANSWER_MOST]).split())
     return text if len(text) <= ANSWER_MOST else text[: ANSWER_MOST - 1] + "…"
 
 
@@ -93,14 +93,14 @@ def tls(fingerprint: str) -> ssl.SSLContext:
     return context
 
 
-def demand_certificate(connection: Any, fingerprint: str, host: str) -> None:
+def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
     if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
         raise DeliveryFailed(f"{host} has another certificate than the one stated: its fingerprint is {shown}.",
                              "Was it renewed? Else somebody is in between.")  # fmt: skip
 
 
-def trusting(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
+def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
     """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
         connection = connect(tls(fingerprint))
@@ -113,7 +113,7 @@ def trusting(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str
             raise refused from None
         raise DeliveryFailed(f"{refused.message} Its fingerprint is {shown}.", refused.remedy) from None
     try:
-        demand_certificate(connection.sock, fingerprint, host)
+        check_fingerprint(connection.sock, fingerprint, host)
     except DeliveryFailed:
         connection.close()
         raise

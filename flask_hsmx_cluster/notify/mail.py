@@ -14,7 +14,7 @@ from email.message import EmailMessage
 from email.utils import formatdate
 
 from .config import Target, mail_server
-from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, failure, said, trusting
+from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, connect_verified, excerpt, failure
 from .message import Message, body, subject
 
 #: The EHLO name. By default, smtplib would block on a DNS lookup of the host name.
@@ -38,25 +38,25 @@ def send(target: Target, message: Message) -> str:
         with closing(_connected(target, host, port)) as server:
             if target.user:
                 server.login(target.user, target.password)
-            refused = _address(server, target)
+            refused = _send_envelope(server, target)
             confirmed = _transmit(server, mail)
             with suppress(OSError, DeliveryFailed):  # already delivered: ignore errors and our own timeout
                 if confirmed:
                     server.quit()
         return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
-        raise DeliveryFailed(f"{host} does not accept user name and password: {_words(error)}",
+        raise DeliveryFailed(f"{host} does not accept user name and password: {_reply_text(error)}",
                              "Type them again.") from None  # fmt: skip
     except smtplib.SMTPSenderRefused as error:
-        raise DeliveryFailed(f"{host} does not accept the sender {target.sender}: {_words(error)}",
+        raise DeliveryFailed(f"{host} does not accept the sender {target.sender}: {_reply_text(error)}",
                              "Which sender may this user have?") from None  # fmt: skip
     except smtplib.SMTPRecipientsRefused as error:
         raise DeliveryFailed(_not_accepted(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
-        raise DeliveryFailed(f"{host} cannot do that: {said(str(error))}",
+        raise DeliveryFailed(f"{host} cannot do that: {excerpt(str(error))}",
                              "Choose another protection or port.") from None  # fmt: skip
     except smtplib.SMTPResponseException as error:
-        raise DeliveryFailed(f"{host} does not take the mail: {_words(error)}") from None
+        raise DeliveryFailed(f"{host} does not take the mail: {_reply_text(error)}") from None
     except UnicodeEncodeError:
         raise DeliveryFailed("User name and password of a mail server have ASCII characters only.",
                              "Choose another password.") from None  # fmt: skip
@@ -64,7 +64,7 @@ def send(target: Target, message: Message) -> str:
         if isinstance(error.__context__, TimeoutError):  # smtplib reports a timeout as a disconnect
             raise DeliveryFailed(f"{host} port {port} does not answer in time.",
                                  "Is it the right port, and the right protection?") from None  # fmt: skip
-        raise DeliveryFailed(f"{host} does not speak SMTP as expected: {said(str(error))}",
+        raise DeliveryFailed(f"{host} does not speak SMTP as expected: {excerpt(str(error))}",
                              "Is it the right port, and the right protection?") from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
@@ -77,7 +77,7 @@ def written(target: Target, message: Message) -> EmailMessage:
     mail["To"] = ", ".join(target.recipients)
     mail["Subject"] = subject(message)
     mail["Date"] = formatdate(localtime=False)
-    plain = "".join(sign for sign in message.news[0].id if sign.isascii() and sign.isalnum())
+    plain = "".join(char for char in message.news[0].id if char.isascii() and char.isalnum())
     mail["Message-ID"] = f"<{plain or 'test'}.{len(message.news)}@hsmx-cluster.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
     if message.severity == "critical":
@@ -86,7 +86,7 @@ def written(target: Target, message: Message) -> EmailMessage:
     return mail
 
 
-def _address(server: smtplib.SMTP, target: Target) -> Refusals:
+def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
     """Send MAIL FROM and RCPT TO; return the refused recipients.
 
     ``send_message`` is avoided because its errors do not show whether the server has the mail.
@@ -143,13 +143,13 @@ def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     )  # fmt: skip
     if confirmed and not refused:
         return words
-    for_good = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
-    flaw = f"{'' if confirmed else words} {_not_accepted(for_good)}".strip()
-    later = [recipient for recipient in refused if recipient not in for_good]
+    permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
+    flaw = f"{'' if confirmed else words} {_not_accepted(permanent)}".strip()
+    later = [recipient for recipient in refused if recipient not in permanent]
     raise PartlyDelivered(f"{words} {_not_accepted(refused)}".strip(), flaw, later)
 
 
-class _Patient(smtplib.SMTP):
+class _SMTP(smtplib.SMTP):
     """Uses a long timeout for replies and the greeting. The connect timeout stays short, to reach the next address."""
 
     def getreply(self) -> tuple[int, bytes]:
@@ -158,18 +158,18 @@ class _Patient(smtplib.SMTP):
         return super().getreply()
 
 
-class _PatientTLS(_Patient, smtplib.SMTP_SSL):
+class _SMTPS(_SMTP, smtplib.SMTP_SSL):
     """The same with implicit TLS."""
 
 
 def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
     if target.security == "none":
-        return _Patient(host, port, HELLO, timeout=STEP_S)
+        return _SMTP(host, port, HELLO, timeout=STEP_S)
 
     def connect(context: ssl.SSLContext) -> smtplib.SMTP:
         if target.security == "tls":
-            return _PatientTLS(host, port, HELLO, timeout=STEP_S, context=context)
-        server = _Patient(host, port, HELLO, timeout=STEP_S)
+            return _SMTPS(host, port, HELLO, timeout=STEP_S, context=context)
+        server = _SMTP(host, port, HELLO, timeout=STEP_S)
         try:
             server.starttls(context=context)  # raises if not offered: never fall back to plain text
         except BaseException:
@@ -177,18 +177,18 @@ def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
             raise
         return server
 
-    return trusting(connect, target.fingerprint, host)
+    return connect_verified(connect, target.fingerprint, host)
 
 
-def _words(error: smtplib.SMTPResponseException) -> str:
-    return said(f"{error.smtp_code} {error.smtp_error.decode(errors='replace')}"
+def _reply_text(error: smtplib.SMTPResponseException) -> str:
+    return excerpt(f"{error.smtp_code} {error.smtp_error.decode(errors='replace')}"
                 if isinstance(error.smtp_error, bytes) else f"{error.smtp_code} {error.smtp_error}")  # fmt: skip
 
 
 def _not_accepted(refused: Refusals) -> str:
     if not refused:
         return ""
-    reasons = "; ".join(f"{address}: {code} {said(words).rstrip('.')}" for address, (code, words) in refused.items())
-    for_now = all(code // 100 == 4 for code, _ in refused.values())
-    remedy = "If that lasts, see its log." if for_now else "Correct or remove the address."
+    reasons = "; ".join(f"{address}: {code} {excerpt(words).rstrip('.')}" for address, (code, words) in refused.items())
+    temporary = all(code // 100 == 4 for code, _ in refused.values())
+    remedy = "If that lasts, see its log." if temporary else "Correct or remove the address."
     return f"The mail server does not accept {reasons}. {remedy}"

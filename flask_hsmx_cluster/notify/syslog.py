@@ -35,7 +35,7 @@ def send(target: Target, message: Message) -> str:
     lines = [written_locally(notice) if local else written(notice, message.gateway) for notice in message.news]
     try:
         if transport == "unix":
-            _send_there(host, lines)
+            _send_unix(host, lines)
             return f"{host} has taken it."
         kind = socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM
         with _connected(host, port, kind) as connection:
@@ -54,7 +54,7 @@ def send(target: Target, message: Message) -> str:
 
 def written(notice: Notice, gateway: str) -> bytes:
     """Format a notice as in RFC 5424."""
-    at, host, key = _word(notice.at, 32), _word(gateway, 255), _word(notice.key, 32)
+    at, host, key = _header_field(notice.at, 32), _header_field(gateway, 255), _header_field(notice.key, 32)
     head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
     return _short(f"{head}\ufeff{message.line(notice)}")
 
@@ -77,8 +77,8 @@ def _short(text: str) -> bytes:
     return text.encode()[:LONGEST].decode(errors="ignore").encode()
 
 
-def _word(text: str, most: int) -> str:
-    return "".join(sign if "!" <= sign <= "~" else "_" for sign in text)[:most] or "-"
+def _header_field(text: str, most: int) -> str:
+    return "".join(char if "!" <= char <= "~" else "_" for char in text)[:most] or "-"
 
 
 def _connected(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
@@ -95,7 +95,7 @@ def _connected(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     raise problem
 
 
-def _send_there(path: str, lines: list[bytes]) -> None:
+def _send_unix(path: str, lines: list[bytes]) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
         connection.settimeout(STEP_S)
         try:

@@ -12,7 +12,7 @@ from typing import Any
 
 from ..http_tls import read_body
 from .config import Target, webhook
-from .delivery import ANSWER_S, STEP_S, DeliveryFailed, failure, said, trusting
+from .delivery import ANSWER_S, STEP_S, DeliveryFailed, connect_verified, excerpt, failure
 from .message import Message, body, subject
 
 #: Maximum number of response bytes to read.
@@ -38,11 +38,11 @@ def send(target: Target, message: Message) -> str:
         finally:
             connection.close()
     except http.client.HTTPException as error:
-        raise DeliveryFailed(f"{host} does not speak HTTP as expected: {said(repr(error))}",
+        raise DeliveryFailed(f"{host} does not speak HTTP as expected: {excerpt(repr(error))}",
                              "Is it the right port?") from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
-    status = f"{answer.status} {said(answer.reason)}"
+    status = f"{answer.status} {excerpt(answer.reason)}"
     if 300 <= answer.status < 400:
         raise DeliveryFailed(f"{host} wants us to go elsewhere ({status}); redirects are not followed.",
                              "Enter the final address.")  # fmt: skip
@@ -83,7 +83,7 @@ def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
 def _text(answer: http.client.HTTPResponse) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
-        return said(read_body(answer, ANSWER_READ))
+        return excerpt(read_body(answer, ANSWER_READ))
     except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
         return ""
 
@@ -101,4 +101,4 @@ def _connected(target: Target, scheme: str, host: str, port: int) -> http.client
             raise
         return connection
 
-    return trusting(connect, target.fingerprint, host)
+    return connect_verified(connect, target.fingerprint, host)

@@ -84,4 +84,4 @@ def _names(found: x509.Certificate) -> tuple[str, ...]:
 
 
 def _clean(text: str) -> str:
-    return "".join(sign if sign.isprintable() else " " for sign in text)[:MOST_CHARACTERS]
+    return "".join(char if char.isprintable() else " " for char in text)[:MOST_CHARACTERS]

@@ -277,11 +277,11 @@ def grant_shared(connection: Connection) -> None:
         rights = [(sql.SQL("SELECT ({})" if table.local else "SELECT").format(identifiers(table.columns)),
                    table.identifier) for table in tables]
         if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
-            rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _OF_PEER.items()]
+            rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _PEER_GRANTS.items()]
         for right, table in rights:
             connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(right, table, peer))
         types = [table.every[name].type.base for table in tables for name in table.key]
-        named = connection.execute(_NAMED, {"tables": [table.oid for table in tables], "types": types}).fetchall()
+        named = connection.execute(_PEER_USAGE, {"tables": [table.oid for table in tables], "types": types}).fetchall()
         for (right,) in named:
             connection.execute(sql.SQL("GRANT {} TO {}").format(sql.SQL(right), peer))
 
@@ -311,7 +311,7 @@ def grant_apply(connection: Connection) -> None:
     """Grant the apply role access to shared tables, their partitions and the sequences of local columns."""
     role, publications = sql.Identifier(APPLY_ROLE), list(PUBLICATIONS)
     _grant_connect(connection, APPLY_ROLE)
-    for kind, schema, name in connection.execute(_APPLIED, (publications, APPLY_ROLE)).fetchall():
+    for kind, schema, name in connection.execute(_APPLY_UNGRANTED, (publications, APPLY_ROLE)).fetchall():
         rights = "USAGE ON SEQUENCE" if kind == "S" else "SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON TABLE"
         connection.execute(sql.SQL("GRANT USAGE ON SCHEMA {} TO {}").format(sql.Identifier(schema), role))
         connection.execute(sql.SQL("GRANT {} {} TO {}").format(sql.SQL(rights), sql.Identifier(schema, name), role))
@@ -356,12 +356,12 @@ def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, 
 
 
 #: The peer's privileges on the cluster's tables.
-_OF_PEER = {
+_PEER_GRANTS = {
     "dirty_key": "SELECT, DELETE", "followed": "SELECT", "life": "SELECT, UPDATE (follower_lsn)",
     "quarantine": "SELECT",
 }  # fmt: skip
 #: Privileges that the peer needs to reference tables and compare their keys.
-_NAMED = b"""
+_PEER_USAGE = b"""
     WITH type AS (SELECT * FROM pg_type WHERE oid = ANY(%(types)s::regtype[])
                   AND typnamespace <> 'pg_catalog'::regnamespace)
     SELECT 'USAGE ON SCHEMA ' || relnamespace::regnamespace FROM pg_class WHERE oid = ANY(%(tables)s::oid[])
@@ -370,7 +370,7 @@ _NAMED = b"""
     WHERE oprright = oprleft AND NOT has_function_privilege('public', oprcode, 'EXECUTE')
 """
 #: Tables and sequences on which the apply role still lacks privileges.
-_APPLIED = """
+_APPLY_UNGRANTED = """
     WITH published AS (
         SELECT DISTINCT format('%%I.%%I', schemaname, tablename)::regclass AS root
         FROM pg_publication_tables WHERE pubname = ANY(%s)),

@@ -307,7 +307,7 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[place - 1].append(relation)
-        columns = read_columns(connection, [tree[0].oid for tree in trees.values()])
+        columns = _read_columns(connection, [tree[0].oid for tree in trees.values()])
     return {
         (root.schema, root.name): SharedTable(
             **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place])
@@ -352,7 +352,7 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
     return found
 
 
-def read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
+def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
     """Return the columns of tables by the table's oid and their name. The search path must be ``pg_catalog``."""
     rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
     types = {

@@ -25,7 +25,7 @@ from .names import AGENT_ROLE
 _MIGRATE: Final = "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
 _CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
 #: Remedies for apply errors, by a pattern of PostgreSQL's message. The first match wins.
-_REMEDIES: Final = {
+_APPLY_REMEDIES: Final = {
     _CONFLICT: "A row of the passive gateway is in the way; PostgreSQL's log there names it. Delete it as the user "
                "postgres after SET session_replication_role = replica, or drop an index that only this gateway has.",
     "no partition of relation": "Create that partition on the passive gateway, too.",
@@ -38,11 +38,11 @@ _REMEDIES: Final = {
     "replicated column|target relation|invalid input|out of range|too long for type": _MIGRATE,
 }
 #: In the server's log, an ``ERROR`` line is followed by detail lines with these labels.
-_ERROR: Final = re.compile(r"ERROR:\s+(.+)")
-_BELONGS: Final = re.compile(r"(DETAIL|HINT|QUERY|CONTEXT|STATEMENT):")
-_APPLIES: Final = "processing remote data for replication origin"
-_EXITED: Final = re.compile(r"logical replication .{0,30}\(PID ([0-9]+)\)")
-_TABLE: Final = re.compile(r'target relation "(.{1,130}?)"(?: |$)|COPY (.{1,63}?), line [0-9]')
+_LOG_ERROR: Final = re.compile(r"ERROR:\s+(.+)")
+_LOG_DETAIL: Final = re.compile(r"(DETAIL|HINT|QUERY|CONTEXT|STATEMENT):")
+_APPLY_CONTEXT: Final = "processing remote data for replication origin"
+_WORKER_EXIT: Final = re.compile(r"logical replication .{0,30}\(PID ([0-9]+)\)")
+_CONTEXT_TABLE: Final = re.compile(r'target relation "(.{1,130}?)"(?: |$)|COPY (.{1,63}?), line [0-9]')
 Connection = psycopg.Connection[TupleRow]
 #: A database that accepts no connection within this time counts as down.
 CONNECT_TIMEOUT_S = 2
@@ -97,7 +97,7 @@ def with_table(reason: str, table: str) -> str:
 
 def remedy_for(failure: str) -> str:
     """Return the remedy for an apply error; "" if it is unknown."""
-    return next((remedy for pattern, remedy in _REMEDIES.items() if re.search(pattern, failure)), "")
+    return next((remedy for pattern, remedy in _APPLY_REMEDIES.items() if re.search(pattern, failure)), "")
 
 
 def is_conflict(failure: str) -> bool:
@@ -107,7 +107,7 @@ def is_conflict(failure: str) -> bool:
 
 def table_in(context: str) -> str:
     """Return the table that an error's context names; "" if none."""
-    found = _TABLE.search(context)
+    found = _CONTEXT_TABLE.search(context)
     return found[1] or found[2] if found else ""
 
 
@@ -119,14 +119,14 @@ def failure_in(log: str) -> str:
     found = reason = table = prefix = part = ""
     for line in log.split("\n"):
         if not line.startswith("\t"):  # a tab marks a continuation line
-            if begins := _ERROR.search(line):
+            if begins := _LOG_ERROR.search(line):
                 reason, table, prefix, part = begins[1], "", line[: begins.start()], "ERROR"
             else:
-                part = belongs[1] if part and (belongs := _BELONGS.search(line)) else ""
+                part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
             table = table_in(line) or table
-            found = with_table(reason, table) if _APPLIES in line else found
-        elif (ended := _EXITED.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
+            found = with_table(reason, table) if _APPLY_CONTEXT in line else found
+        elif (ended := _WORKER_EXIT.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
             found = with_table(reason, table)
     return found
 

@@ -309,20 +309,20 @@ def _is_short(kind: types.TypeEngine[Any]) -> bool:
 
 def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
     """Find unique keys on which a shared row could collide with the peer's local row and stop replication."""
-    telling = set(condition_columns(found.rows)) if found.rows else set()
+    filtered = set(condition_columns(found.rows)) if found.rows else set()
     for names in sorted(_unique_sets(table), key=sorted):
-        if telling <= names or not names.isdisjoint(found.local):
+        if filtered <= names or not names.isdisjoint(found.local):
             continue
         if any(draws_from_sequence(_columns(table)[name]) for name in names):
             raise _refuse(
                 table, "rows", f"({', '.join(sorted(names))}) is unique and numbered by each gateway: a shared row "
                 "would meet a local one of the same number, and stop the replication.",
-                f"Add {', '.join(sorted(telling - names))} to that key, or declare the numbered column local.")
+                f"Add {', '.join(sorted(filtered - names))} to that key, or declare the numbered column local.")
         yield Finding(
             "unique_rows",
             f"Table {name_of(table)}: ({', '.join(sorted(names))}) is unique over shared and local rows together. A "
             "shared row that meets a local one of the other gateway stops the replication.",
-            f"Add {', '.join(sorted(telling - names))} to that constraint.", found.name, blocking=False)
+            f"Add {', '.join(sorted(filtered - names))} to that constraint.", found.name, blocking=False)
 
 
 def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterator[Finding]:
@@ -367,5 +367,5 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
 def _same_rows(constraint: ForeignKeyConstraint, found: TableScope, other: TableScope) -> bool:
     """Return whether the referencing and the referenced table have the same row filter."""
     renamed = {element.column.name: element.parent.name for element in constraint.elements}
-    telling = condition_columns(other.rows)
-    return found.rows == other.rows and all(renamed.get(name) == name for name in telling)
+    filtered = condition_columns(other.rows)
+    return found.rows == other.rows and all(renamed.get(name) == name for name in filtered)

@@ -61,8 +61,8 @@ from .requirements import (
 )
 
 #: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
-FORMER = "hsmx_cluster_settings.json"
-_PRESENT = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
+ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
+_AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
 #: Timeout of a configuration reload.
 RELOAD_TIMEOUT_S = 5.0
 # Role attributes. The agent's are explained in docs/database.md.
@@ -130,7 +130,7 @@ def bring_up_to_date(connection: Connection) -> None:
     """Update an older version's preparation. No restart is needed."""
     make_roles(connection, [])
     if state(RECEIVER_TIMEOUT, configured(connection)) == "wrong":
-        alter(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
+        _change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
         connection.execute("SELECT pg_reload_conf()")
 
 
@@ -160,10 +160,10 @@ def renew_secrets(connection: Connection, path: Path) -> None:
     certificate, key = new_certificate()
     with failures("The database's certificate cannot be renewed"):
         # The server would not start with a mismatched pair. While running, it keeps the old certificate.
-        alter(connection, {"ssl": "off"})
+        _change_settings(connection, {"ssl": "off"})
         write_file(connection, data_file(connection, SERVER_KEY), key)
         write_file(connection, data_file(connection, SERVER_CERTIFICATE), certificate)
-        alter(connection, {"ssl": "on"})
+        _change_settings(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
     with connection.transaction():  # keeps the old password if the disk is full
@@ -202,22 +202,22 @@ def _belong_together(certificate: bytes, key: bytes) -> bool:
 # ---- settings ----
 
 
-def alter(connection: Connection, values: Mapping[str, str]) -> None:
+def _change_settings(connection: Connection, values: Mapping[str, str]) -> None:
     """Change settings with ``ALTER SYSTEM``, recording their original values first."""
-    present, former = _present(connection), _former(connection)
-    _note(connection, {**{name: present.get(name) for name in values}, **former})
+    present, former = _auto_conf(connection), _load_originals(connection)
+    _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
     for name, value in values.items():
-        _set(connection, name, value)
+        _alter_system(connection, name, value)
 
 
-def restore(connection: Connection) -> dict[str, str]:
+def _restore_settings(connection: Connection) -> dict[str, str]:
     """Restore the original settings, and return the values that were replaced.
 
     Settings without which the server would not start with third-party replication slots are kept.
     """
-    present, former = _present(connection), _former(connection)
+    present, former = _auto_conf(connection), _load_originals(connection)
     if former:
-        _note(connection, former)
+        _save_originals(connection, former)
     kept = (
         {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
     )
@@ -227,20 +227,20 @@ def restore(connection: Connection) -> dict[str, str]:
     changed = {name: present[name] for name, value in former.items()
                if name in present and present[name] != value and name not in kept}  # fmt: skip
     for name in changed:
-        _set(connection, name, former[name])
+        _alter_system(connection, name, former[name])
     return changed
 
 
-def _present(connection: Connection) -> dict[str, str]:
+def _auto_conf(connection: Connection) -> dict[str, str]:
     with failures("PostgreSQL's settings cannot be read"):
-        return dict(connection.execute(_PRESENT).fetchall())
+        return dict(connection.execute(_AUTO_CONF).fetchall())
 
 
-def _former(connection: Connection) -> dict[str, str | None]:
-    content = read_file(connection, data_file(connection, FORMER))
+def _load_originals(connection: Connection) -> dict[str, str | None]:
+    content = read_file(connection, data_file(connection, ORIGINAL_SETTINGS))
     if content is not None:
         return dict(json.loads(content))
-    present = _present(connection)
+    present = _auto_conf(connection)
     if present.get("ssl_cert_file") != SERVER_CERTIFICATE:
         return {}
     # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
@@ -248,13 +248,13 @@ def _former(connection: Connection) -> dict[str, str | None]:
     return {name: None for name, value in released.items() if present.get(name) == value}
 
 
-def _note(connection: Connection, former: Mapping[str, str | None]) -> None:
-    path, content = data_file(connection, FORMER), json.dumps(former, indent=2).encode()
+def _save_originals(connection: Connection, former: Mapping[str, str | None]) -> None:
+    path, content = data_file(connection, ORIGINAL_SETTINGS), json.dumps(former, indent=2).encode()
     if read_file(connection, path) != content:
         write_file(connection, path, content)
 
 
-def _set(connection: Connection, name: str, value: str | None) -> None:
+def _alter_system(connection: Connection, name: str, value: str | None) -> None:
     setting = sql.Identifier(name)
     with failures(f"{name} cannot be set"):
         if value is None:
@@ -269,7 +269,7 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     value, waiting = present["listen_addresses"]
     wanted = [listening(waiting or value, listen), *SETTINGS]
     wrong = [setting for setting in wanted if state(setting, present) == "wrong"]
-    alter(connection, {setting.name: setting.value for setting in wrong})
+    _change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
     states = _reloaded(connection, wanted)
     if refused := [name for name, found in states.items() if found == "wrong"]:
@@ -380,9 +380,9 @@ def unprepare(connection: Connection) -> Removal:
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_access(connection):
         removed.append("pg_hba.conf")
-    removed += (f"{name} = {value}" for name, value in restore(connection).items())
+    removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
     _wait_for_certificate(connection)
-    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, FORMER):  # a rerun needs the last one
+    for name in (SERVER_CERTIFICATE, SERVER_KEY, PEER_CERTIFICATE, ORIGINAL_SETTINGS):  # a rerun needs the last one
         if remove_file(connection, data_file(connection, name)):
             removed.append(name)
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))

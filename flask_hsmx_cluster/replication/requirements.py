@@ -28,13 +28,13 @@ _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 MOST_FINDINGS = 60
 #: A local socket accepts or refuses immediately.
 _CONNECT_MOST_S: Final = 0.2
-_CONFIGURED: Final = b"""
+_LISTEN_ADDRESSES: Final = b"""
 SELECT current_setting('listen_addresses'),
        (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
 """
 _RESTART: Final = "Restart PostgreSQL on this gateway: systemctl restart postgresql"
 #: By the state of ``listen_addresses``: why there is no socket, and what to do.
-_WHY: Final = {
+_NOT_LISTENING: Final = {
     "good": ("it was started before that address was there", _RESTART),
     "waits": ("listen_addresses was changed, but PostgreSQL not restarted since", _RESTART),
     "wrong": ("listen_addresses does not name it",
@@ -169,7 +169,7 @@ def check(
     for look in (_settings, durability, _encoding, _roles, _access):
         findings += look(connection)
     for address in listen:
-        findings += _reached(address, int(fetch_one(connection, "SHOW port")))
+        findings += _probe_tls(address, int(fetch_one(connection, "SHOW port")))
     findings += table_checks.check_tables(connection, tables, declared)
     return [*findings, *(table_checks.check_scope(connection, declared) if declared else ())]
 
@@ -274,7 +274,7 @@ def _access(connection: Connection) -> Iterator[Finding]:
                               "Demand scram-sha-256 there.", blocking=False)
 
 
-def _reached(address: Address, port: int) -> Iterator[Finding]:
+def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
     try:
         with socket.create_connection((str(address), port), PROBE_TIMEOUT_S) as probe:
             probe.sendall(_TLS_REQUEST)
@@ -326,11 +326,11 @@ def _identity(connection: Connection) -> dict[str, Any]:
 def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each local link address on which PostgreSQL does not listen. It only binds at start-up."""
     port = connection.info.port
-    for address in checked_addresses([host for host in addresses if _is_free(host, port) and _refuses(host, port)]):
+    for address in checked_addresses([host for host in addresses if _is_unbound(host, port) and _refuses(host, port)]):
         with failures("It cannot be seen where PostgreSQL listens"):
-            present, waiting = connection.execute(_CONFIGURED).fetchone() or ("", None)
+            present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
         setting = listening(waiting or present, [address])
-        why, remedy = _WHY[state(setting, {setting.name: (present, waiting or "")})]
+        why, remedy = _NOT_LISTENING[state(setting, {setting.name: (present, waiting or "")})]
         yield Finding(
             "database_not_listening",
             f"PostgreSQL does not listen on {address}, so the other gateway cannot follow this one there: {why}.",
@@ -338,7 +338,7 @@ def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[
         )
 
 
-def _is_free(address: str, port: int) -> bool:
+def _is_unbound(address: str, port: int) -> bool:
     """Return whether the port is unbound. This opens no connection, so it can run every second."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ignore established connections

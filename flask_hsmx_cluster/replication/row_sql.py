@@ -77,7 +77,7 @@ class Rows:
 
     def same(self, first: Fields, other: Fields) -> sql.Composed:
         """Return the condition that two keys are equal."""
-        return sql.SQL(" AND ").join(self._each(first, "=", other))
+        return sql.SQL(" AND ").join(self._compare(first, "=", other))
 
     def ordered(self, first: Fields, sign: str, other: Fields) -> sql.Composable:
         """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
@@ -86,13 +86,13 @@ class Rows:
                            for key in (first, other))
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
         # A comparison of rows takes all operators from one schema.
-        condition = self._each(first, sign, other)[-1]
-        steps = zip(self._each(first, f"{sign[0]}=", other), self._each(first, sign[0], other), strict=True)
+        condition = self._compare(first, sign, other)[-1]
+        steps = zip(self._compare(first, f"{sign[0]}=", other), self._compare(first, sign[0], other), strict=True)
         for loose, strict in reversed(list(steps)[:-1]):
             condition = sql.SQL("({} AND ({} OR {}))").format(loose, strict, condition)
         return condition
 
-    def _each(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
+    def _compare(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
         return [sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
                 for kind, left, right in zip(self._types, first, other, strict=True)]
 

@@ -116,7 +116,7 @@ CREATE TABLE hsmx_cluster.dirty_key (
 );
 """
 
-_BRAKE = """
+_THROTTLE = """
 -- 1 while a lease is granted and writers are not slowed: who finds that looks no further.
 CREATE UNLOGGED SEQUENCE hsmx_cluster.unhindered MINVALUE 0;
 -- By how much each transaction is slowed, and until which boot time at most: see hinder().
@@ -373,7 +373,7 @@ GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server,
 """
 
 #: Schema migrations, starting with its creation. Never change a released step.
-STEPS: tuple[str, ...] = (_TABLES, _BRAKE)
+STEPS: tuple[str, ...] = (_TABLES, _THROTTLE)
 
 _OWNERS = b"""
 SELECT 'pg_database_owner' UNION SELECT rolname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid

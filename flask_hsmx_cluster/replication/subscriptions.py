@@ -42,11 +42,11 @@ TAKES = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBL
 DROP_MOST_S = 5.0
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
-_KEPT = b"""
+_SLOT_USABLE = b"""
 SELECT coalesce(wal_status <> 'lost', true) AND confirmed_flush_lsn IS NOT NULL
 FROM pg_replication_slots WHERE slot_name = %s AND database = current_database()
 """
-_NOW = """
+_CURRENT_OIDS = """
 SELECT n.nspname::text AS schema_name, c.relname::text AS table_name, c.oid AS here, p.there
 FROM unnest(%s::text[], %s::text[], %s::oid[]) AS p (schema_name, table_name, there)
 JOIN pg_namespace n ON n.nspname = p.schema_name JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.table_name
@@ -57,8 +57,8 @@ SELECT r.srrelid FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.
 WHERE s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND r.srsubstate = 'r'
 """
-_NOTE = f"""
-INSERT INTO hsmx_cluster.followed {_NOW}
+_RECORD_FOLLOWED = f"""
+INSERT INTO hsmx_cluster.followed {_CURRENT_OIDS}
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
 """
 #: See ``distrust`` in :mod:`.event_triggers`.
@@ -66,25 +66,25 @@ _DISTRUSTED = b"""
 SELECT part::text FROM hsmx_cluster.followed, hsmx_cluster.tree(here) AS part
 WHERE NOT has_table_privilege(%s, part, 'SELECT')
 """
-_FORGET = f"DELETE FROM hsmx_cluster.followed WHERE here NOT IN ({_COMPLETE})"
-_FETCH_ANEW = f"""
+_FORGET_INCOMPLETE = f"DELETE FROM hsmx_cluster.followed WHERE here NOT IN ({_COMPLETE})"
+_MARK_RECREATED = f"""
 INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
-SELECT gen_random_uuid(), schema_name, table_name FROM ({_NOW}) AS now
+SELECT gen_random_uuid(), schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
 WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
 RETURNING table_name
 """
 #: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
-PATIENCE_S: Final = 5.0
+LAUNCHER_TIMEOUT_S: Final = 5.0
 #: PostgreSQL restarts a terminated launcher after this time.
-BACK_AFTER_S: Final = 5.0
+LAUNCHER_RESTART_S: Final = 5.0
 #: From this version on, start times are kept in shared memory, so restarting the launcher does not help.
-STARTS_OUTLIVE_IT: Final = 160000
-_END: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+SHARED_START_TIMES_VERSION: Final = 160000
+_TERMINATE_LAUNCHER: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'logical replication launcher'"""
 #: Errors at one position that count as a stall. Fewer may be lost connections.
-ERRORS: Final = 3
+STALL_ERRORS: Final = 3
 #: Initial and maximum back-off between resyncs that do not resolve a stall.
-AGAIN_S, AGAIN_MOST_S = 60.0, 900.0
+BACKOFF_S, MAX_BACKOFF_S = 60.0, 900.0
 
 
 @dataclass(frozen=True)
@@ -196,7 +196,7 @@ def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
 
 def lost(connection: Connection, slot: str) -> bool:
     """Return whether a slot is missing or unusable."""
-    found = connection.execute(_KEPT, (slot,)).fetchone()
+    found = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
     return found is None or not found[0]
 
 
@@ -407,26 +407,26 @@ def note(own: Connection, published: Iterable[SharedTable]) -> None:
 
     :param published: must be read before copying or comparing, so that a table recreated meanwhile is found next time.
     """
-    own.execute(_NOTE.encode(), _arrays(published))
+    own.execute(_RECORD_FOLLOWED.encode(), _arrays(published))
     for (name,) in own.execute(_DISTRUSTED, (APPLY_ROLE,)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
 
 
 def forget_incomplete(own: Connection) -> None:
     """On promotion, forget the tables that are not subscribed or not completely copied."""
-    own.execute(_FORGET.encode())
+    own.execute(_FORGET_INCOMPLETE.encode())
 
 
 def fetch_anew(own: Connection, published: Iterable[SharedTable]) -> list[str]:
     """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
-    return [name for (name,) in own.execute(_FETCH_ANEW.encode(), _arrays(published))]
+    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _arrays(published))]
 
 
 def never(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
     """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
-    now = set(own.execute(_NOW.encode(), _arrays(published)))
+    now = set(own.execute(_CURRENT_OIDS.encode(), _arrays(published)))
     return frozenset((schema, name) for schema, name, _, _ in now - known)
 
 
@@ -454,14 +454,14 @@ class Launcher:
 
     def look(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
         """Restart the launcher if needed. Call about once a second; ``at`` is monotonic time."""
-        if connection.info.server_version >= STARTS_OUTLIVE_IT:
+        if connection.info.server_version >= SHARED_START_TIMES_VERSION:
             return
         # A rising error count shows that workers are being started.
         idle = {(stream.name, stream.error_count) for stream in streams if stream.enabled and stream.worker_pid is None}
         if not idle & self._idle:
             self._since = max(self._since, at)
         self._idle = idle
-        if at - self._since < PATIENCE_S:
+        if at - self._since < LAUNCHER_TIMEOUT_S:
             return
         self._since = at
         try:
@@ -469,8 +469,8 @@ class Launcher:
                 pass
         except DatabaseFailure:
             return
-        connection.execute(_END)
-        self._since = at + BACK_AFTER_S
+        connection.execute(_TERMINATE_LAUNCHER)
+        self._since = at + LAUNCHER_RESTART_S
         log.info("PostgreSQL does not try to follow the other gateway: its launcher begins anew")
 
 
@@ -482,7 +482,7 @@ class _Position:
     lsn: str
     errors: int
     not_before: float = 0.0
-    pause_s: float = AGAIN_S
+    pause_s: float = BACKOFF_S
 
 
 class ApplyStalls:
@@ -503,7 +503,7 @@ class ApplyStalls:
             at = self._positions.get(stream.name)
             if at is None or at.lsn != stream.origin_lsn or at.errors > stream.apply_errors:
                 self._positions[stream.name] = _Position(stream.origin_lsn, stream.apply_errors)
-            elif stream.enabled and stream.apply_errors - at.errors >= ERRORS and now >= at.not_before:
+            elif stream.enabled and stream.apply_errors - at.errors >= STALL_ERRORS and now >= at.not_before:
                 self._due[stream.name] = stream.apply_errors
         return bool(self._due)
 
@@ -512,5 +512,5 @@ class ApplyStalls:
         due, self._due = self._due, {}
         for name, errors in due.items():
             at = self._positions[name]
-            at.errors, at.not_before, at.pause_s = errors, now + at.pause_s, min(2 * at.pause_s, AGAIN_MOST_S)
+            at.errors, at.not_before, at.pause_s = errors, now + at.pause_s, min(2 * at.pause_s, MAX_BACKOFF_S)
         return frozenset(due)

@@ -18,7 +18,7 @@ from .rules import Local, rule_for
 from .scope import Scope, TableScope
 from .table_schema import ColumnLayout, Layout, one_line
 
-_HEIRS: Final = b"""
+_INHERITANCE: Final = b"""
 SELECT pn.nspname::text, p.relname::text, n.nspname::text, c.relname::text FROM pg_inherits
 JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace pn ON pn.oid = p.relnamespace
 JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -73,19 +73,20 @@ def present(connection: Connection, declared: Scope) -> Scope:
     with their table. An inheriting table follows its parent unless it is declared itself.
     """
     scope = located(connection, declared)
-    scope = Scope((*scope.tables, *_heirs(connection, scope)))
+    scope = Scope((*scope.tables, *_inheriting(connection, scope)))
     there = describe(connection, of_scope(scope))
     partitions = {(part.schema, part.name) for table in there.values() for part in table.partitions}
     sent = {(table.schema, table.table): table.columns for table in published(connection, PUBLICATIONS)}
     return Scope(tuple(
-        entry if entry.kind == "local" else _present(entry, there[name], sent.get(name)) for entry in scope.tables
+        entry if entry.kind == "local" else _with_current_columns(entry, there[name], sent.get(name))
+        for entry in scope.tables
         if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in there)
     ))
 
 
-def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+def _inheriting(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     children: dict[Name, list[Name]] = {}
-    for parent_schema, parent_name, schema, name in connection.execute(_HEIRS):
+    for parent_schema, parent_name, schema, name in connection.execute(_INHERITANCE):
         children.setdefault((parent_schema, parent_name), []).append((schema, name))
     known, parents = {(table.schema, table.table) for table in scope.tables}, list(scope.shared())
     for parent in parents:
@@ -96,7 +97,7 @@ def _heirs(connection: Connection, scope: Scope) -> Iterator[TableScope]:
                 yield parents[-1]
 
 
-def _present(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
+def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
     """Return a table's scope with its current columns.
 
     :param sent: its published columns, if any. Other undeclared columns are not added: their values were never copied.
@@ -167,7 +168,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
         yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
         for table in found:
-            yield from _table(connection, table)
+            yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
             yield Finding(
                 "table_constraint", f"The constraint {name} of {owner} is NOT VALID: old rows may fail to be copied.",
@@ -205,7 +206,7 @@ def _missing(connection: Connection, schema: str, name: str) -> Finding:
     return Finding("table_missing", text, remedy)
 
 
-def _table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
+def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
     if unlogged := [relation for relation in table.relations if not relation.logged]:
         yield Finding("table_kind", f"{unlogged[0].schema}.{unlogged[0].name} is no ordinary, logged table.",

@@ -166,10 +166,10 @@ def test_what_the_daemon_gives_and_to_whom() -> None:
 
 def test_a_pull_asks_for_nothing_dangerous() -> None:
     source = rsync.Source("2001:db8::1", shell="ssh -T")
-    argv = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", delete_most=5, aside="/x/aside")
+    argv = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", delete_most=5, backup_dir="/x/aside")
     assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"] and "--fsync" in argv and "--delay-updates" in argv
     assert {"--no-links", "--no-devices", "--no-specials", "--no-perms", "--max-delete=5", "--backup"} <= set(argv)
-    dry = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", dry=True, aside="/x/aside")
+    dry = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", dry=True, backup_dir="/x/aside")
     assert "--dry-run" in dry and "--backup" not in dry and "--delete-delay" not in dry
     daemon = rsync.Source("192.0.2.1", password_file="/x/p")
     password = rsync.pull("rsync", daemon, Tree("a", "/srv/a"), "/x/rules", "/x/own")
@@ -188,17 +188,18 @@ def test_a_mixed_pair_uses_what_both_understand(here: str, there: str, expected:
 
 
 def test_when_a_person_is_asked_before_files_are_deleted() -> None:
-    assert not dry_run.asks_first(1, 1) and not dry_run.asks_first(20, 100) and not dry_run.asks_first(1000, 10_000)
-    assert dry_run.asks_first(2, 2) and dry_run.asks_first(21, 100) and dry_run.asks_first(1001, 1_000_000)
-    assert not dry_run.asks_first(21, 100, allowed=21) and dry_run.asks_first(22, 100, allowed=21)
-    assert dry_run.asks_first(11, 90, lately=10) and not dry_run.asks_first(10, 90, lately=10)
+    assert not dry_run.needs_approval(1, 1) and not dry_run.needs_approval(20, 100)
+    assert not dry_run.needs_approval(1000, 10_000)
+    assert dry_run.needs_approval(2, 2) and dry_run.needs_approval(21, 100) and dry_run.needs_approval(1001, 1_000_000)
+    assert not dry_run.needs_approval(21, 100, allowed=21) and dry_run.needs_approval(22, 100, allowed=21)
+    assert dry_run.needs_approval(11, 90, lately=10) and not dry_run.needs_approval(10, 90, lately=10)
     assert (
-        dry_run.asks_first(1, 9, lately=10)
-        and not dry_run.asks_first(1, 9, lately=9)
-        and dry_run.asks_first(2, 8, lately=1)
+        dry_run.needs_approval(1, 9, lately=10)
+        and not dry_run.needs_approval(1, 9, lately=9)
+        and dry_run.needs_approval(2, 8, lately=1)
     )
-    assert not dry_run.asks_first(0, 7, lately=3, asked=True)
-    assert dry_run.asks_first(2, 1000, asked=True) and not dry_run.asks_first(1, 1000, asked=True)
+    assert not dry_run.needs_approval(0, 7, lately=3, asked=True)
+    assert dry_run.needs_approval(2, 1000, asked=True) and not dry_run.needs_approval(1, 1000, asked=True)
 
 
 def test_a_dry_run_and_progress_are_read() -> None:
@@ -209,7 +210,7 @@ def test_a_dry_run_and_progress_are_read() -> None:
     assert dry_run.progress("recv 100 a") is None
     lengths = {"a": 5, "own": 7}
     assert dry_run.planned(lines, lambda name: lengths.get(name, 0)).replaced == 12
-    assert dry_run.has_room(107, 10**9) and not dry_run.has_room(10**9, 10**9)
+    assert dry_run.has_space(107, 10**9) and not dry_run.has_space(10**9, 10**9)
 
 
 def test_a_manifest_knows_contents_and_nothing_else(tmp_path: Path) -> None:
@@ -277,7 +278,7 @@ def test_places_write_for_nobody_else_and_forget(tmp_path: Path) -> None:
         assert path.stat().st_mode & 0o077 == 0, path
     places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
     assert login.read_text() == "", "over the daemon nobody logs in"
-    places.new_aside("portal").mkdir()
+    places.new_backup("portal").mkdir()
     places.forget()
     assert not login.exists() and not places.key.exists() and (places.directory / "aside").is_dir()
 
@@ -292,9 +293,9 @@ def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
     for number in range(ASIDES_MOST + 3):
         seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
-        kept.append(places.new_aside("portal"))
+        kept.append(places.new_backup("portal"))
         kept[-1].mkdir()
-        places.bound_asides("portal")
+        places.prune_backups("portal")
     assert [path for path in kept if path.exists()] == kept[3:] and foreign.exists()
 
 

@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.puller import PATHS_MOST, Puller, PullResult, together
+from flask_hsmx_cluster.files.puller import PATHS_MOST, Puller, PullResult, merge_paths
 from flask_hsmx_cluster.files.rsync import Source
 from flask_hsmx_cluster.files.ssh import serve_command
 from flask_hsmx_cluster.files.state_files import PeerKeys, StateFiles
@@ -188,8 +188,9 @@ def test_half_a_file_that_nobody_sends_any_more_does_not_lie_about(pair: Pair) -
 
 def test_however_much_is_said_to_have_changed_what_is_remembered_is_bounded() -> None:
     paths = [str(one) for one in range(PATHS_MOST)]
-    assert together(set(), paths) == set(paths) == together({"0"}, paths)
-    assert together({"other"}, paths) is None and together(None, ["a"]) is None and together({"a"}, None) is None
+    assert merge_paths(set(), paths) == set(paths) == merge_paths({"0"}, paths)
+    assert merge_paths({"other"}, paths) is None
+    assert merge_paths(None, ["a"]) is None and merge_paths({"a"}, None) is None
 
 
 def test_a_further_name_of_a_file_and_a_link_are_noticed(tmp_path: Path) -> None:

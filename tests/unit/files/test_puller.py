@@ -245,7 +245,7 @@ def test_a_whole_pass_swallows_no_named_file_and_holds_up_no_other_tree(tmp_path
     puller.want([], {"one": ["a"]})
     puller.want([], {"other": ["b"]})
     assert [puller._next(), puller._next()] == [(one, None, False), (other, {"b"}, False)]
-    del puller._under_way["one"]
+    del puller._running["one"]
     assert puller._next() == (one, {"a"}, False)
 
 

@@ -49,7 +49,7 @@ def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Pa
 def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module, limit in ((worker, "LAST_WRITES_S"), (worker, "OF_LATE_S"), (participant, "WAITED_S")):
+    for module, limit in ((worker, "LAST_WRITES_S"), (worker, "RECENT_S"), (participant, "WAITED_S")):
         monkeypatch.setattr(module, limit, 600.0)
     state, root, nobody = (
         tmp_path_factory.mktemp("state"),

@@ -326,7 +326,7 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
         if isinstance(content, bytes) and not last:  # only the answer that never comes is not waited for
             monkeypatch.setattr(mail, "ANSWER_S", 0.01)
 
-    monkeypatch.setattr(mail._Patient, "send", send)
+    monkeypatch.setattr(mail._SMTP, "send", send)
     monkeypatch.setattr(mail, "_unacknowledged", lambda _: not arrived)
     with mailing(Mailbox(answers={".": last}), security="none") as target:
         told = outcome(target)

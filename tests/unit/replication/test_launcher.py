@@ -8,7 +8,13 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from flask_hsmx_cluster.replication.connections import Connection, DatabaseFailure
-from flask_hsmx_cluster.replication.subscriptions import BACK_AFTER_S, PATIENCE_S, STARTS_OUTLIVE_IT, Launcher, Stream
+from flask_hsmx_cluster.replication.subscriptions import (
+    LAUNCHER_RESTART_S,
+    LAUNCHER_TIMEOUT_S,
+    SHARED_START_TIMES_VERSION,
+    Launcher,
+    Stream,
+)
 
 
 class Server:
@@ -18,7 +24,7 @@ class Server:
         self.ended_at: list[float] = []
         self.peer_answers = True
         self.now = 0.0
-        self.info = SimpleNamespace(server_version=STARTS_OUTLIVE_IT - 1)
+        self.info = SimpleNamespace(server_version=SHARED_START_TIMES_VERSION - 1)
         self._launcher = Launcher(self._open_peer)
 
     def execute(self, query: bytes) -> None:
@@ -43,21 +49,21 @@ def stream(pid: int | None = None, enabled: bool = True, errors: int = 0, name: 
 
 def test_a_subscription_that_nobody_tries_is_noticed() -> None:
     server = Server()
-    server.run(PATIENCE_S, [stream()])
+    server.run(LAUNCHER_TIMEOUT_S, [stream()])
     assert not server.ended_at
     server.run(1, [stream()])
-    assert server.ended_at == [PATIENCE_S + 1]
+    assert server.ended_at == [LAUNCHER_TIMEOUT_S + 1]
 
 
 def test_one_of_two_is_enough() -> None:
     server = Server()
-    server.run(PATIENCE_S + 1, [stream(7), stream(name="hsmx_cluster_bulk")])
+    server.run(LAUNCHER_TIMEOUT_S + 1, [stream(7), stream(name="hsmx_cluster_bulk")])
     assert len(server.ended_at) == 1
 
 
 def test_where_starts_outlive_the_launcher_it_is_left_alone() -> None:
     server = Server()
-    server.info.server_version = STARTS_OUTLIVE_IT
+    server.info.server_version = SHARED_START_TIMES_VERSION
     server.run(60, [stream()])
     assert not server.ended_at
 
@@ -66,7 +72,7 @@ def test_it_is_given_time_to_come_back() -> None:
     server = Server()
     server.run(30, [stream()])
     first, second, *_ = server.ended_at
-    assert second - first >= BACK_AFTER_S + PATIENCE_S
+    assert second - first >= LAUNCHER_RESTART_S + LAUNCHER_TIMEOUT_S
 
 
 def test_whoever_is_tried_is_left_alone() -> None:
@@ -85,5 +91,5 @@ def test_nothing_helps_while_the_other_server_is_down() -> None:
     server.run(60, [stream()])
     assert not server.ended_at
     server.peer_answers = True
-    server.run(PATIENCE_S + 1, [stream()])
+    server.run(LAUNCHER_TIMEOUT_S + 1, [stream()])
     assert len(server.ended_at) == 1
