@@ -9,13 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from ipaddress import IPv4Address, IPv6Address
 from typing import Literal
 
 from ..files.config import FIRST_WITH_SSH, numbers
 from ..settings.model import LinkKind, Settings
+from ..settings.values import Address
 
-Address = IPv4Address | IPv6Address
 Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
 #: conntrackd's own UDP port.

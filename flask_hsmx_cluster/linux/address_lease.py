@@ -15,16 +15,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import (
-    IPv4Address,
-    IPv4Interface,
-    IPv4Network,
-    IPv6Address,
-    IPv6Interface,
-    IPv6Network,
-    ip_address,
-    ip_interface,
-)
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
 from pathlib import Path
 
 from ..errors import NetworkError
@@ -41,10 +32,9 @@ from .netlink import (
     RouteMessage,
     encode,
 )
-from .ports import Port, write_sysctl
+from .ports import Interface, Port, write_sysctl
 from .virtual_mac import switch_message
 
-Interface = IPv4Interface | IPv6Interface
 #: The kernel identifies an address by its interface index and IP address.
 Key = tuple[int, str]
 #: Metric of shared routes: preferred to netplan's and NetworkManager's (100 and up), but not to routes without one (0).

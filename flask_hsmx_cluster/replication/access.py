@@ -20,6 +20,7 @@ from psycopg.conninfo import make_conninfo
 
 from ..errors import RequestRefused
 from ..linux import file_io
+from ..settings.values import Address
 from .catalog import shared_tables
 from .connections import (
     CONNECT_TIMEOUT_S,
@@ -46,8 +47,6 @@ _END = b"# hsmx_cluster: end."
 _LOCK = 0x68736D78  # "hsmx": one writer at a time
 #: A path that cannot exist. By default libpq reads ``~/.postgresql``, and fails if access is denied.
 _NO_FILE = "/dev/null/none"
-
-Address = IPv4Address | IPv6Address
 
 
 @dataclass(frozen=True)

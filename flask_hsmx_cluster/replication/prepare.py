@@ -21,9 +21,9 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
+from ..settings.values import Address
 from .access import (
     PEER_CERTIFICATE,
-    Address,
     checked_addresses,
     checked_database,
     present_access,

@@ -10,8 +10,9 @@ from ipaddress import IPv4Address
 from typing import Any, Final
 
 from ..errors import Finding, blocking_first
+from ..settings.values import Address
 from . import table_checks
-from .access import Address, checked_addresses, present_access
+from .access import checked_addresses, present_access
 from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
