@@ -353,8 +353,8 @@ def test_a_server_that_does_not_greet_is_called_slow(monkeypatch: pytest.MonkeyP
 
 
 def test_what_was_taken_stays_taken_when_the_time_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._too_late(20))
-    monkeypatch.setattr(webhook, "read_body", lambda *_: process._too_late(20))
+    monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
+    monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
     with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
         assert outcome(target)["ok"] and outcome(hook)["ok"]
 
