@@ -103,7 +103,7 @@ def test_nothing_is_left_of_preparing(
         commands.unprepare(server.dsn, None, path, force=False)
     assert path.exists()
 
-    for step in ("remove_access", "restore", "remove_file"):  # each is done, and then the machine loses its power
+    for step in ("remove_access", "_restore_settings", "remove_file"):  # the power fails after each step
         with monkeypatch.context() as patched:
             patched.setattr(prepare, step, _then_off(getattr(prepare, step)))
             with pytest.raises(PowerLoss):
