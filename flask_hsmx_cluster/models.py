@@ -1,4 +1,4 @@
-"""SQLAlchemy models of the node store: what one gateway must know when nobody else can be asked.
+"""SQLAlchemy models of the node store: the state that a gateway needs without its peer or database.
 
 Settings are rows of typed columns, one set per revision. Nothing here is replicated by the database:
 revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revisions`).
@@ -11,7 +11,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
 SCHEMA_VERSION = 2
-#: By version: what brings a store to the next one, besides the making of new tables.
+#: By version: the statements that upgrade a store to the next version. New tables are created separately.
 UPGRADES: dict[int, tuple[str, ...]] = {1: ("ALTER TABLE pairing DROP COLUMN attempts_left",)}
 
 #: Events beyond this number are forgotten, oldest first.
@@ -29,7 +29,7 @@ class _One:
 
 
 class Identity(_One, Base):
-    """Who this gateway is, and the machine that it was when it became that."""
+    """This gateway's node id, and the machine to which it is bound."""
 
     __tablename__ = "identity"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -59,7 +59,7 @@ class ClusterKey(Base):
 
 
 class RetiredKey(Base):
-    """A key that the cluster had before, newest first: whoever comes with it is told that he was replaced."""
+    """A former cluster key, newest first. A gateway that uses it is informed that it was replaced."""
 
     __tablename__ = "retired_key"
 
@@ -283,11 +283,11 @@ class RevisionHead(_One, Base):
     prepared: Mapped[str | None] = mapped_column(ForeignKey(SettingsRevision.digest))
     conflict: Mapped[str | None] = mapped_column(ForeignKey(SettingsRevision.digest))
     peer_digest: Mapped[str] = mapped_column(String(64), default="")
-    """Digest of the revision that the other gateway confirmed to have in force."""
+    """Digest of the revision that the peer confirmed to have in force."""
 
 
 class RevisionAncestor(Base):
-    """A forebear of the revision in force, newest first."""
+    """An ancestor of the applied revision, newest first."""
 
     __tablename__ = "revision_ancestor"
 
@@ -296,7 +296,7 @@ class RevisionAncestor(Base):
 
 
 class Peer(_One, Base):
-    """What the other gateway last told about itself."""
+    """The peer's latest report about itself."""
 
     __tablename__ = "peer"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -310,7 +310,7 @@ class Peer(_One, Base):
 
 
 class PeerMac(Base):
-    """MAC of one of the other gateway's virtual-IP ports, as it last signed it in a heartbeat."""
+    """MAC of one of the peer's virtual-IP ports, as it last signed it in a heartbeat."""
 
     __tablename__ = "peer_mac"
 
@@ -329,7 +329,7 @@ class Joining(_One, Base):
 
 
 class Pairing(_One, Base):
-    """The one-time pairing code that lives at present."""
+    """The current one-time pairing code."""
 
     __tablename__ = "pairing"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -337,7 +337,7 @@ class Pairing(_One, Base):
     code_hash: Mapped[bytes] = mapped_column(LargeBinary(32))
     boot_id: Mapped[str] = mapped_column(String(36))
     expires_at_s: Mapped[float]
-    """End of its life on that boot's boot-time clock, s: a stepped wall clock changes nothing."""
+    """Expiry on that boot's boot-time clock, s, so that setting the wall clock has no effect."""
     joiner: Mapped[str] = mapped_column(String(32), default="")
     """Node id that has used the code; nobody else may then."""
 
@@ -352,16 +352,16 @@ class ReservedTerm(_One, Base):
 
 
 class DataStanding(_One, Base):
-    """Whether this gateway's data may be older than the other one's, should it start alone."""
+    """Whether this gateway's data may be older than the peer's, should it start alone."""
 
     __tablename__ = "data_standing"
     __table_args__ = (CheckConstraint("id = 1"),)
 
     followed: Mapped[bool]
-    """The other gateway was the one that wrote last."""
+    """The peer was the one that wrote last."""
     behind: Mapped[bool]
     in_step_at: Mapped[str] = mapped_column(String(40))
-    """Wall time at which this gateway last had all that the other one had; empty if that is not known."""
+    """Wall time at which this gateway was last in sync with the peer; empty if unknown."""
     degraded_at: Mapped[str] = mapped_column(String(40))
     """Since when this gateway, active, confirms its writes alone; empty if it does not."""
 
@@ -378,7 +378,7 @@ class Maintenance(_One, Base):
 
 
 class Guide(_One, Base):
-    """The renewal that was begun last, as both gateways hold it; how far it is follows from what they are now."""
+    """The latest renewal. Its progress is derived from the gateways' current state."""
 
     __tablename__ = "guide"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -394,7 +394,7 @@ class Guide(_One, Base):
 
 
 class GuideGateway(Base):
-    """What a gateway was when a renewal began; the first is the one that was passive."""
+    """A gateway's state at the start of a renewal. The gateway that was passive comes first."""
 
     __tablename__ = "guide_gateway"
 
@@ -412,7 +412,7 @@ class GuideGateway(Base):
 
 
 class Event(Base):
-    """Something that happened, in words."""
+    """An entry of the event log."""
 
     __tablename__ = "event"
     __table_args__ = ({"sqlite_autoincrement": True},)

@@ -1,4 +1,4 @@
-"""What the agent is told at start. It comes from the host's app, which the agent itself never loads."""
+"""The agent's start-up configuration. It comes from the host's app, which the agent never loads."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ..errors import ConfigError
 from ..files.config import Files
 from ..settings.values import PortNumber, matches, one_of, read, write
 
-#: TCP port of PostgreSQL, where nothing else is said.
+#: Default TCP port of PostgreSQL.
 POSTGRESQL = 5432
 
 
@@ -29,13 +29,13 @@ class AgentConfig:
     :param firmware_version: the host's firmware version, as text.
     :param peer_path: URL path of the blueprint's peer endpoint, alike on both gateways.
     :param pair_path: URL path of the blueprint's pairing endpoint, alike on both gateways.
-    :param http_port: TCP port on which this gateway's web app answers the other gateway.
+    :param http_port: TCP port on which this gateway's web app answers the peer.
     :param heartbeat_port: UDP port of heartbeats.
     :param allowed_uids: user ids that may use the control socket besides root and the agent's own.
     :param database_url: URL of the host's database, or None.
-    :param node_name: what people call this gateway; the host name if empty.
+    :param node_name: the display name; the host name if empty.
     :param log_level: name of a :mod:`logging` level.
-    :param scope: what of the database is shared, in its JSON form; empty: nothing is replicated.
+    :param scope: the replication scope as JSON; empty: nothing is replicated.
     :param conntrack: the program conntrackd, which is looked for if it has no path; empty: connections are not tracked.
     :param passive_internet: what a passive gateway reaches through the active one, as ``HOST:PORT``; empty: nothing.
     :param synchronous: commits wait until both gateways have them, while both follow.
@@ -43,7 +43,7 @@ class AgentConfig:
     :param pppd: path of the program that dials PPPoE connections.
     :param own_addresses: who sets own addresses of the section *Network interface*: ``agent``, or ``host``: the
         firmware, which follows the file ``own-addresses.json``.
-    :param firewall: ``table``: the agent keeps packet rules that close what only the other gateway uses; ``off``.
+    :param firewall: ``table``: the agent keeps packet rules that close what only the peer uses; ``off``.
     :param files: directories that both gateways have, in their JSON form; empty: there are none.
     :param https: address and port of this gateway's own HTTPS server; empty: not stated.
     :param arbiter: a third party that gateways ask when they do not hear each other, in its JSON form; empty: none.
@@ -80,7 +80,7 @@ class AgentConfig:
 
     @property
     def stated_files(self) -> Files:
-        """What the firmware states of its files; without directories where it declares none."""
+        """The file synchronisation settings; the defaults if no directory is declared."""
         return Files.from_json(self.files) if self.files else Files()
 
     @property
@@ -92,7 +92,7 @@ class AgentConfig:
         return POSTGRESQL
 
     def to_json(self) -> str:
-        """Return the form in which the configuration is handed to the agent's process."""
+        """Return the JSON that is passed to the agent's process."""
         return json.dumps(write(self))
 
     @classmethod

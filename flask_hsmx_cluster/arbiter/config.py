@@ -1,4 +1,4 @@
-"""What a gateway is told of its arbiter."""
+"""Configuration of the arbiter."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from ..errors import ConfigError
 from ..settings.values import read, write
 
-#: Members of etcd that may be named.
+#: Maximum number of etcd endpoints.
 MOST_ENDPOINTS = 9
 
 
@@ -20,9 +20,9 @@ class ArbiterConfig:
     """An etcd, and how it is reached from this gateway.
 
     :param endpoints: ``https://ADDRESS:PORT`` of its members.
-    :param ca: file with the authority that vouches for it, PEM.
+    :param ca: CA certificate file, PEM.
     :param certificate: file with this gateway's certificate, PEM; ``key``: with the key to it.
-    :param required: rather no gateway serves than two.
+    :param required: prefer an outage to two active gateways.
     """
 
     refuses_unknown_keys = True
@@ -38,7 +38,7 @@ class ArbiterConfig:
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        """Return what :meth:`to_json` gave.
+        """Parse the output of :meth:`to_json`.
 
         :raises ConfigError: it is malformed.
         """

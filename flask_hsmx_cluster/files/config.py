@@ -12,7 +12,7 @@ from typing import Annotated, Literal, Self
 from ..errors import ConfigError
 from ..settings.values import REQUIRED, Json, read, write
 
-#: Where files arrive before they are renamed: rsync's temporary ones, and those that are whole and wait.
+#: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
 #: Backups, certificates with their keys, and the licence are each gateway's own.
 NEVER = (
@@ -22,31 +22,30 @@ NEVER = (
     "licence", "license", "licence.*", "license.*", "*.lic", "*.licence", "*.license",
     TEMPORARY, STAGING,
 )  # fmt: skip
-#: Most trees, and most patterns of one.
+#: Maximum number of trees, and of patterns per tree.
 TREES_MOST, PATTERNS_MOST = 16, 100
-#: Where the process of files takes the steps of a change of role, below the state directory.
+#: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
-#: Largest file that is copied unless the firmware says otherwise, MB, and the most that it may say.
+#: Default and maximum of the file size limit, MB.
 FILE_MB, FILE_MOST_MB = 1024, 1024 * 1024
 #: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
 _NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
 #: Places below which no tree may lie either.
 _NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
-#: Longest path, characters, and most of them told at once; beyond it the whole tree is looked at.
+#: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
 PATH_MOST, PATHS_MOST = 1000, 200
 Way = Literal["ssh", "rsync"]
 #: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
 FIRST_WITH_SSH = (5, 2, 3)
 
 
-# What is never sent, even inside a declared directory: by name, the same for rsync and for our own reading of a tree.
-# A pattern is the name of a file or directory at any depth, in which ``*`` stands for any characters and ``?`` for one;
-# upper and lower case are alike. What is in an excluded directory is excluded. The gateway that sends enforces it; the
-# one that receives leaves what it has itself under such names alone.
-
-
 def check_pattern(pattern: object) -> str:
-    """Return what is wrong with a pattern; empty if it can be used."""
+    """Return the problem with an exclusion pattern; empty if it is valid.
+
+    A pattern matches the name of a file or directory at any depth, ignoring case; ``*`` and ``?`` are wildcards.
+    Excluding a directory excludes its content. The sender enforces exclusions, in rsync and in its own scan alike.
+    The receiver leaves its own files with such names untouched.
+    """
     if not isinstance(pattern, str) or not pattern.isprintable() or not 0 < len(pattern) <= 200:
         return "must be printable and have 1 to 200 characters"
     if pattern != pattern.strip() or re.search(r"[\[\]\\/]", pattern):
@@ -70,7 +69,7 @@ def path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
 
 
 def excluder(patterns: Iterable[str]) -> re.Pattern[bytes]:
-    """Return what matches, as a whole, each name that is not sent."""
+    """Return a regular expression that fully matches each excluded name."""
     wild = {"*": b".*", "?": b"."}
     parts = (
         b"".join(wild.get(character) or re.escape(os.fsencode(character)) for character in pattern)
@@ -80,15 +79,15 @@ def excluder(patterns: Iterable[str]) -> re.Pattern[bytes]:
 
 
 def _literal(path: bytes) -> bytes:
-    """Return a pattern for one path; for a line break, which a line cannot hold, stands any character."""
-    if re.search(rb"[*?[\r\n]", path):  # only beside these a backslash means something to rsync
+    """Return an rsync pattern for one path. A rule cannot contain a line break, so ``?`` replaces it."""
+    if re.search(rb"[*?[\r\n]", path):  # rsync treats a backslash as an escape only if there are wildcards
         path = re.sub(rb"[*?[\\]", rb"\\\g<0>", path)
     return re.sub(rb"[\r\n]", b"?", path)
 
 
 def _any_case(pattern: str) -> str:
     return "".join(
-        f"[{one.lower()}{one.upper()}]" if one.isascii() and one.isalpha() else one for one in pattern
+        f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern
     )
 
 
@@ -98,7 +97,7 @@ class Tree:
 
     :param name: the same on both gateways.
     :param path: absolute; it may differ between the gateways.
-    :param exclude: names that are not sent, beside those that never are; see :mod:`.config`.
+    :param exclude: patterns of excluded names, in addition to :data:`NEVER`; see :func:`check_pattern`.
     :param file_mb: larger files are not copied, MB.
     """
 
@@ -129,7 +128,7 @@ class Tree:
             raise self._refuse("path must be written without //, . and .., and not end with a slash", "Correct it.")
         if re.search(r"[%#;\\\"]", path):  # they mean something to rsync's configuration
             raise self._refuse("path must not hold % # ; \\ or a quotation mark", "Choose another directory.")
-        if path in _NEVER or any(path.startswith(f"{one}/") for one in _NEVER_BELOW):
+        if path in _NEVER or any(path.startswith(f"{root}/") for root in _NEVER_BELOW):
             raise self._refuse(f"{path} is the system's own", "Declare the directory of the firmware's files alone.")
         never = excluder(())
         for part in path.split("/"):
@@ -143,7 +142,7 @@ class Tree:
 
 @dataclass(frozen=True)
 class Files:
-    """All that the firmware states of its files.
+    """The firmware's configuration of file synchronisation.
 
     :param ssh_port: TCP port of the system's sshd on both gateways.
     :param ssh_host_key: the public host key of this gateway's sshd.
@@ -167,7 +166,7 @@ class Files:
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        """Return what :meth:`to_json` gave.
+        """Parse the output of :meth:`to_json`.
 
         :raises ConfigError: it is malformed.
         """
@@ -177,21 +176,21 @@ class Files:
             raise ConfigError(f"What is declared of files cannot be read: {error!r:.100}") from None
 
 
-def tree_from(told: object) -> Tree:
-    """Return a tree as the host states it.
+def tree_from(data: object) -> Tree:
+    """Return a tree from the host's declaration.
 
     :raises ConfigError: it cannot work; names the field.
     """
-    if not isinstance(told, Mapping):
-        raise ConfigError(f"Files: {told!r:.60} is not a mapping.", "State name and path.")
+    if not isinstance(data, Mapping):
+        raise ConfigError(f"Files: {data!r:.60} is not a mapping.", "State name and path.")
     known = {field.name for field in fields(Tree)}
-    for name in told:
+    for name in data:
         if name not in known:
             raise ConfigError(f"Files: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
     for name in ("name", "path"):
-        if name not in told:
-            raise ConfigError(f"Files {told.get('name', '')!r:.60}: {name} is missing.", "State it.")
-    values: Json = {key: tuple(value) if isinstance(value, list) else value for key, value in told.items()}
+        if name not in data:
+            raise ConfigError(f"Files {data.get('name', '')!r:.60}: {name} is missing.", "State it.")
+    values: Json = {key: tuple(value) if isinstance(value, list) else value for key, value in data.items()}
     return Tree(**values)
 
 
@@ -205,18 +204,15 @@ def check_together(trees: tuple[Tree, ...]) -> None:
     names = [tree.name for tree in trees]
     for name in sorted(name for name in set(names) if names.count(name) > 1):
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
-    for one in trees:
+    for outer in trees:
         for other in trees:
-            if one is not other and f"{other.path}/".startswith(f"{one.path}/"):
-                raise ConfigError(f"Files: {other.path} ({other.name}) lies in {one.path} ({one.name}).",
+            if outer is not other and f"{other.path}/".startswith(f"{outer.path}/"):
+                raise ConfigError(f"Files: {other.path} ({other.name}) lies in {outer.path} ({outer.name}).",
                                   "Declare one of the two.")  # fmt: skip
 
 
-# Paths that another machine names: relative to a tree, and never out of it.
-
-
 def is_inside(path: object) -> bool:
-    """Return whether this is a path below a tree's directory, in the one way in which it may be written."""
+    """Return whether a path from the peer is relative, canonical, and stays inside its tree."""
     if not isinstance(path, str) or not 0 < len(path) <= PATH_MOST or "\0" in path:
         return False
     try:
@@ -227,7 +223,7 @@ def is_inside(path: object) -> bool:
 
 
 def tellable(paths: set[bytes] | None) -> list[str] | None:
-    """Return changed paths in the form in which the other gateway is told; None: the whole tree is to be looked at."""
+    """Return changed paths for a message to the peer; None: it must scan the whole tree."""
     if paths is None or len(paths) > PATHS_MOST:
         return None
     try:
@@ -237,15 +233,14 @@ def tellable(paths: set[bytes] | None) -> list[str] | None:
     return found if all(map(is_inside, found)) else None
 
 
-# How files travel between two gateways: over ssh from firmware 5.2.03 on, to an rsync daemon before it.
-
-
 def way(here: str, there: str) -> Way:
-    """Return what both understand: a later firmware knows both ways, an earlier one the daemon alone.
+    """Return the common transport: ssh from firmware 5.2.03 on, else the rsync daemon.
 
-    :param here: this gateway's firmware version; ``there``: the other one's. One that cannot be read counts as late.
+    :param here: this gateway's firmware version; ``there``: the peer's. An unreadable version counts as new.
     """
-    return "ssh" if all((numbers(one) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for one in (here, there)) else "rsync"
+    return (
+        "ssh" if all((numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for version in (here, there)) else "rsync"
+    )
 
 
 def numbers(firmware: str) -> tuple[int, ...]:

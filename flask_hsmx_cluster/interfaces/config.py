@@ -22,7 +22,7 @@ KEY = "interfaces"
 
 @dataclass(frozen=True)
 class NetworkInterface:
-    """What own addresses the gateways have on a port.
+    """The gateways' own addresses on a port.
 
     :param port: name of the network port on both gateways.
     :param addresses: by node id; a gateway that is not named keeps what its own network settings give it.
@@ -36,16 +36,18 @@ class NetworkInterface:
 
 def stated(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
     """Return the own addresses that one gateway is to have, by port; other ports are not named."""
-    return {one.port: one.addresses[node_id] for one in interfaces if node_id in one.addresses}
+    return {entry.port: entry.addresses[node_id] for entry in interfaces if node_id in entry.addresses}
 
 
 def without(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[NetworkInterface, ...]:
-    """Return what is left when a gateway has gone."""
+    """Return the interfaces without one gateway's addresses."""
     rest = (
-        NetworkInterface(one.port, {node: each for node, each in one.addresses.items() if node != node_id}, one.apart)
-        for one in interfaces
+        NetworkInterface(
+            entry.port, {node: own for node, own in entry.addresses.items() if node != node_id}, entry.apart
+        )
+        for entry in interfaces
     )
-    return tuple(one for one in rest if one.addresses)
+    return tuple(entry for entry in rest if entry.addresses)
 
 
 def read_interfaces(data: object) -> tuple[NetworkInterface, ...]:

@@ -1,4 +1,4 @@
-"""What lives on the active gateway only beside the virtual IPs: subscriber networks, IP aliases and their routes.
+"""Subscriber networks, IP aliases and their routes. Like the virtual IPs, they are on the active gateway only.
 
 They are part of the settings (:class:`..settings.model.Settings`), not of the replicated database: the agent must bring
 them up while the database is down.
@@ -21,8 +21,8 @@ MAX_ALIASES6 = 200
 MAX_ROUTES = 64
 #: Longest name of a network and note of an alias, characters.
 MAX_WORDS = 64
-#: How guests of an IPv6 network come to addresses, as its router advertisements tell them; "": none are sent. *slaac*:
-#: they make their own. *stateless-dhcp*: so they do, and DHCPv6 tells the rest. *dhcp*: DHCPv6 gives addresses, too.
+#: Modes of router advertisements. "": none are sent. *slaac*: guests generate their addresses. *stateless-dhcp*: the
+#: same, with other options from DHCPv6. *dhcp*: DHCPv6 also assigns addresses.
 ADVERTISE = ("", "slaac", "stateless-dhcp", "dhcp")
 #: Advertised networks of a port: they must fit into one packet.
 MAX_ADVERTISED = 16
@@ -38,9 +38,9 @@ class Network:
 
     :param address: the gateway's address in it, with the network's prefix length.
     :param port: name of the network port on both gateways; ``lan0.100`` for a VLAN.
-    :param name: what people call it.
+    :param name: the display name.
     :param advertise: of an IPv6 network: one of :data:`ADVERTISE`.
-    :param dns: the DNS server that its router advertisements tell, if any.
+    :param dns: the advertised DNS server, if any.
     """
 
     address: Interface
@@ -51,7 +51,7 @@ class Network:
 
     @property
     def autonomous(self) -> bool:
-        """Whether guests are to make addresses of their own in it."""
+        """Whether guests use SLAAC."""
         return self.advertise in ("slaac", "stateless-dhcp")
 
 

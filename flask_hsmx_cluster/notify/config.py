@@ -1,7 +1,7 @@
 """Notification targets: where alarms and important events are sent. A part of the settings, like PPPoE connections.
 
-Passwords and signing keys are in the settings that both gateways keep; an answer to a person or a program never has
-them. There an empty one stands for the one that is stored.
+Both gateways store passwords and signing keys in the settings. Replies never contain them. In a request, an empty
+password means the stored one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ..settings.values import Count, Json, max_length, printable, read, write
 
 KEY = "notify"
 KINDS = ("mail", "webhook", "syslog")
-#: How a mail server is spoken to, and its usual port.
+#: Transport security of SMTP, with its default port.
 SECURITY = {"starttls": 587, "tls": 465, "none": 25}
 #: From the least to the most severe.
 SEVERITIES = ("info", "warning", "critical")
@@ -24,9 +24,9 @@ MAX_RECIPIENTS = 8
 #: Longest address, password and other text, characters.
 LONGEST = 200
 _Text = Annotated[str, printable(LONGEST)]
-#: The same alarm is told again at the earliest after: lowest, usual and highest, minutes.
+#: Minimum interval between notifications of one alarm: lowest, default and highest, minutes.
 REPEAT_MIN = (1, 30, 1440)
-#: A reminder of an alarm that lasts after: lowest (0: never), usual and highest, hours.
+#: Interval of reminders: lowest (0: never), default and highest, hours.
 REMIND_H = (0, 24, 720)
 #: Usual ports of syslog by transport.
 _SYSLOG_PORTS = {"udp": 514, "tcp": 601}
@@ -34,18 +34,17 @@ _SYSLOG_PORTS = {"udp": 514, "tcp": 601}
 
 @dataclass(frozen=True)
 class Target:
-    """Somebody who is told.
+    """A destination of notifications.
 
-    :param name: what people call it.
+    :param name: the display name.
     :param kind: ``mail``, ``webhook`` or ``syslog``.
     :param address: ``HOST`` or ``HOST:PORT`` of a mail server; a webhook's URL; ``udp://HOST:PORT``, ``tcp://HOST:PORT``
         or ``unix:/PATH`` of a syslog server.
     :param password: of the mail server's user, or the key that signs what a webhook gets.
     :param security: of mail: ``starttls``, ``tls`` or ``none``.
-    :param fingerprint: SHA-256 of the only certificate that is believed, 64 hex digits; empty: whatever the system's
-        authorities vouch for.
-    :param least: the least severity that is told.
-    :param repeat_min: the same alarm is told again at the earliest after this time, minutes.
+    :param fingerprint: SHA-256 of the pinned certificate, 64 hex digits; empty: trust the system's CAs.
+    :param least: the lowest severity that is sent.
+    :param repeat_min: minimum interval between notifications of one alarm, minutes.
     :param remind_h: a reminder while an alarm lasts, hours; 0: none.
     """
 
@@ -84,13 +83,12 @@ def masked(settings: Mapping[str, Any]) -> Json:
 def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
     """Return settings in dict form where the passwords that are left empty are the stored ones.
 
-    A stored one goes with what it was typed for only: for another server, user or kind of protection it has to be typed
-    again, so that nobody sends it elsewhere unawares.
+    A password must be entered again if server, user or security change, so that it is not sent elsewhere by accident.
     """
     rows = settings.get(KEY)
     if not isinstance(rows, list):
         return dict(settings)
-    stored = {_identity(one.as_dict()): one.password for one in present}
+    stored = {_identity(target.as_dict()): target.password for target in present}
     return {**settings, KEY: [
         {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
         for row in rows
@@ -100,7 +98,7 @@ def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
 def mail_server(target: Target) -> tuple[str, int]:
     """Return host and port of a mail server.
 
-    :raises ValueError: the address names none.
+    :raises ValueError: the address is invalid.
     """
     return _host_and_port(urlsplit(f"//{target.address}"), SECURITY[target.security])
 
@@ -108,7 +106,7 @@ def mail_server(target: Target) -> tuple[str, int]:
 def webhook(target: Target) -> SplitResult:
     """Return a webhook's URL, taken apart.
 
-    :raises ValueError: it is none that may be asked.
+    :raises ValueError: the URL is invalid or not allowed.
     """
     url = urlsplit(target.address)
     if url.scheme not in ("http", "https") or url.fragment or not target.address.isascii():
@@ -122,7 +120,7 @@ def webhook(target: Target) -> SplitResult:
 def syslog_server(target: Target) -> tuple[str, str, int]:
     """Return transport (``udp``, ``tcp``, ``unix``), host or path, and port of a syslog server.
 
-    :raises ValueError: the address names none.
+    :raises ValueError: the address is invalid.
     """
     url = urlsplit(target.address)
     if url.scheme == "unix":

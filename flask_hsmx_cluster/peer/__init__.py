@@ -1,1 +1,1 @@
-"""How this agent and the other gateway's find, trust, ask and leave each other."""
+"""Pairing, joining, leaving, and requests between the two agents."""

@@ -1,6 +1,6 @@
-"""HTTP client to the other gateway's web app, which hands the bytes to its agent.
+"""HTTP client to the peer's web app, which hands the bytes to its agent.
 
-The bytes are sealed already: this module needs no trust in what it talks to, only bounds.
+The bytes are already encrypted and authenticated, so this module only limits size and time.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _IF_STALLED = (
 
 @dataclass(frozen=True)
 class PeerRoute:
-    """One way to the other gateway.
+    """One way to the peer.
 
     :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets
-        leave from the virtual IP after a take-over and the other's firewall drops them.
-    :param remote: the other gateway's address.
+        leave from the virtual IP after a takeover and the other's firewall drops them.
+    :param remote: the peer's address.
     """
 
     local: str
@@ -50,10 +50,10 @@ def post(
     routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True,
     stalled: set[PeerRoute] | None = None,
 ) -> bytes:  # fmt: skip
-    """Send bytes to the other gateway over the first route that works and return its answer.
+    """Send bytes to the peer over the first route that works and return its answer.
 
-    A route has half of the time that is left. Then the next one is tried beside it: the link may have stalled, but
-    the other gateway may as well be at work.
+    A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
+    the peer may also be busy.
 
     :param timeout_s: bound of the whole, all routes together, s.
     :param repeatable: False for a request that must not arrive twice: once it may have been received, no other
@@ -138,7 +138,7 @@ class _Attempts(ExitStack):
 
     def failure(self) -> PeerUnavailable:
         """Return why there is no answer."""
-        if self.refusal and not self.waiting:  # else it is that of a second copy, while the first is carried out
+        if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
         why = "; ".join(f"{route.remote}: {_reason(error)}" for route, error in self._errors.items())
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
@@ -148,7 +148,7 @@ class _Attempts(ExitStack):
 
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
-    """Return '' if a TCP connection to the other gateway's web app can be made, else why not."""
+    """Return '' if a TCP connection to the peer's web app can be made, else why not."""
     connection = http.client.HTTPConnection(route.remote, port, timeout=timeout_s, source_address=_source(route))
     try:
         connection.connect()
@@ -162,7 +162,7 @@ def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S)
 def parse_address(text: str, default_port: int) -> tuple[str, int]:
     """Return address and port of ``192.0.2.1``, ``192.0.2.1:8080``, ``2001:db8::1`` or ``[2001:db8::1]:8080``.
 
-    :raises RequestRefused: it is none of these. Names are refused: a gateway must not depend on a name server.
+    :raises RequestRefused: the text has another form. Host names are refused: a gateway must not depend on DNS.
     """
     host, port_text = text.strip(), ""
     if host.startswith("["):

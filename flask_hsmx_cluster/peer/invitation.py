@@ -1,4 +1,4 @@
-"""Forming: how a second gateway joins; here the side that shows the code, in :mod:`.join` the other.
+"""Forming a cluster, on the gateway that shows the pairing code. :mod:`.join` is the counterpart.
 
 ::
 
@@ -7,14 +7,14 @@
     survey     own database        ->        its database; where both look different, `layouts` asks for more
     echo       token               ->        (both send and listen on every link)
     echo_result                    ->        which links were heard
-    propose                        ->        checks its side, prepares; cluster keys and the signed settings
+    propose                        ->        checks itself, prepares; cluster keys and the signed settings
     (stores what was agreed)
     commit     digest              ->        puts the settings in force
     (puts the settings in force)
 
-Until ``commit`` nothing has changed on either side but a note that is dropped by itself. If the answer to
-``commit`` is lost, the joiner repeats it, then asks again with the cluster key, also after a restart, until it
-knows: :meth:`.join.Joining.finish`.
+Before ``commit``, the only change is a prepared revision, which is dropped automatically. If the reply to ``commit`` is
+lost, the joiner repeats it. It then keeps asking with the cluster key, even after a restart:
+:meth:`.join.Joining.finish`.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
 
 def with_joiner(settings: Settings, node: Node, ends: Ends) -> Settings:
     """Return settings with a second gateway and its ends of the links in them."""
-    others = tuple(one for one in settings.nodes if one.node_id != node.node_id)
+    others = tuple(member for member in settings.nodes if member.node_id != node.node_id)
     links = {link.kind: {key: end for key, end in link.ends.items() if key != node.node_id} for link in settings.links}
     for kind, end in ends.items():
         links.setdefault(kind, {})[node.node_id] = end
@@ -118,7 +118,7 @@ def without(settings: Settings, node_id: str) -> Settings:
 class _Guest:
     """The gateway that is joining.
 
-    :param database: None as long as it has not told of one, or if it shares none.
+    :param database: None until it has reported a database, or if it shares none.
     """
 
     facts: Facts
@@ -130,7 +130,7 @@ class _Guest:
 class Creator:
     """The gateway that shows pairing codes and lets another one join.
 
-    :param data: None where the database is never shared.
+    :param data: None if the database is never shared.
     """
 
     def __init__(self, cluster: Cluster, exchange: PeerRPC, data: ReplicationManager | None = None) -> None:
@@ -143,7 +143,7 @@ class Creator:
         exchange.handle("joined", self._on_joined, strangers=True)
 
     def new_code(self) -> Json:
-        """Return a new code; the former one is dead.
+        """Return a new code, which invalidates the previous one.
 
         :raises RequestRefused: not in a cluster, or it has two gateways.
         """
@@ -161,7 +161,7 @@ class Creator:
         return {"code": code, "expires_in_s": pairing.LIFETIME_S}
 
     def status(self) -> Json | None:
-        """Return the state of the living code as the verb ``status`` does."""
+        """Return the state of the current code for the verb ``status``."""
         state = self._cluster.store.pairing()
         left_s = state.expires_at_s - boot_time_s() if state else 0
         if state is None or left_s <= 0 or state.joiner:
@@ -169,7 +169,7 @@ class Creator:
         return {"expires_in_s": int(left_s)}
 
     def expire(self) -> None:
-        """Forget a dead code and its keys; a periodic job."""
+        """Delete an expired code and its keys; a periodic job."""
         state = self._cluster.store.pairing()
         if state is not None and boot_time_s() >= state.expires_at_s:
             with self._lock:
@@ -181,12 +181,12 @@ class Creator:
         if not self._lock.acquire(timeout=PAIRING_LOCK_S):
             return pairing.busy()
         try:
-            offerer = self._living_offerer()
+            offerer = self._current_offerer()
             return offerer.receive(data, boot_time_s(), self._handle) if offerer else pairing.refused()
         finally:
             self._lock.release()
 
-    def _living_offerer(self) -> pairing.Offerer | None:
+    def _current_offerer(self) -> pairing.Offerer | None:
         state = self._cluster.store.pairing()
         if state is None or self._cluster.heads() is None:
             self._offerer = None
@@ -246,13 +246,13 @@ class Creator:
             raise ChecksFailed(list(checks.check_membership(False, own)))
         self._guest = _Guest(facts, ends_from(arguments["ends"]))
         member = any(node.node_id == joiner for node in heads.applied.settings.nodes)
-        # one that is a member already has lost an answer: its former self does not count as another gateway
-        told = replace(own, in_cluster=False)
-        return {"facts": told.to_dict(), "settings": to_dict(heads.applied.settings), "member": member}
+        # A joiner that is already a member has lost a reply. It does not count as another gateway.
+        own_facts = replace(own, in_cluster=False)
+        return {"facts": own_facts.to_dict(), "settings": to_dict(heads.applied.settings), "member": member}
 
     def _survey(self, joiner: str, arguments: Json) -> Json:
-        guest, told = self._guest_of(joiner), arguments["database"]
-        guest.database = None if told is None else DatabaseFacts.from_dict(told)
+        guest, reported = self._guest_of(joiner), arguments["database"]
+        guest.database = None if reported is None else DatabaseFacts.from_dict(reported)
         own = self._own_database(self._settings_with(guest)).database
         return {"database": None if own is None else own.to_dict()}
 
@@ -324,7 +324,7 @@ class Creator:
         }
 
     def _check_database(self, guest: _Guest, settings: Settings) -> Iterator[Finding]:
-        """Yield what the joiner has found too, unless something changed; and whether its database can be reached."""
+        """Repeat the joiner's database checks, and check that its database is reachable."""
         own, other = self._own_database(settings), GatewayData(guest.facts.name, guest.database)
         yield from replication_preflight.check_own(own)
         yield from replication_preflight.check_both(joiner=other, creator=own)
@@ -362,7 +362,7 @@ class Creator:
         return {}
 
     def _on_joined(self, _sender: str, arguments: Json) -> Json:
-        """Answer a joiner that lost the answer to its commit. A *no* is final: the note is dropped with it."""
+        """Answer a joiner that lost the reply to its commit. A *no* is final: it drops the prepared revision."""
         digest = str(arguments.get("digest"))
         with self._cluster.state_lock:
             heads = self._cluster.require_heads()

@@ -1,4 +1,4 @@
-"""Joining: what the gateway on which the code is typed does (the conversation is described in :mod:`.invitation`)."""
+"""Forming a cluster, on the gateway where the code is entered. :mod:`.invitation` describes the protocol."""
 
 from __future__ import annotations
 
@@ -74,8 +74,8 @@ class _Conversation:
 class Joining:
     """Joins another gateway's cluster.
 
-    :param post: sends bytes to the other gateway.
-    :param data: None where the database is never shared.
+    :param post: sends bytes to the peer.
+    :param data: None if the database is never shared.
     """
 
     def __init__(self, cluster: Cluster, exchange: PeerRPC, post: Post, data: ReplicationManager | None = None) -> None:
@@ -85,7 +85,7 @@ class Joining:
         self._post = post
 
     def join(self, address: str, code: str, ends: Ends) -> Json:
-        """Join the cluster of the gateway at an address; refused, nothing is changed on either."""
+        """Join the cluster of the gateway at an address. A refusal changes neither gateway."""
         cluster = self._cluster
         with cluster.change():
             cluster.require_unformed()
@@ -93,39 +93,40 @@ class Joining:
             secret = pairing.code_hash(code)
             cluster.become_own_machine()
             self._check_ends(cluster.facts(cluster.hot.ports()), ends)
-            talk = self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
+            channel = self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
             own = cluster.facts(cluster.hot.ports())
-            told = talk.ask("introduce", facts=own.to_dict(), ends=write(ends))
+            reply = channel.ask("introduce", facts=own.to_dict(), ends=write(ends))
             try:
-                creator = Facts.from_dict(told["facts"])
-                settings = with_joiner(from_dict(told["settings"]), Node(own.node_id, own.name), ends)
-                member = told["member"] is True
+                creator = Facts.from_dict(reply["facts"])
+                settings = with_joiner(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
+                member = reply["member"] is True
             except (KeyError, ValueError):
                 raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?") from None
-            report = self._preflight(talk, own, creator, settings, member)
+            report = self._preflight(channel, own, creator, settings, member)
             if report.blocking:
                 with suppress(ClusterError):
-                    talk.ask("abort", tries=1)
+                    channel.ask("abort", tries=1)
                 raise ChecksFailed(report.findings)
             if self._data is not None:
                 self._data.renew_secrets()
-            self._agree(talk, settings, host, port)
-            for finding in report.findings:  # warnings: what stops nothing is said all the same
+            self._agree(channel, settings, host, port)
+            for finding in report.findings:  # only warnings are left
                 cluster.store.record("preflight", "warning", finding.text, [finding.remedy])
             warnings = [finding.as_dict() for finding in report.findings]
             return {"settings": rules.masked(to_dict(settings)), "peer": creator.name, "findings": warnings}
 
     def _begin(self, route: PeerRoute, port: int, secret: bytes) -> _Conversation:
-        """Exchange keys. Two gateways from one image, in which an agent has run, may have one node id: then this one
-        takes another. (It is not itself that answers: outside of a cluster it offers nothing.)
+        """Exchange keys, and take a new node id if both gateways have the same one from a cloned image.
+
+        The reply cannot come from this gateway itself, which offers no pairing outside a cluster.
         """
         cluster = self._cluster
 
         def begin() -> _Conversation:
             joiner = pairing.Joiner(cluster.node_id, secret)
-            talk = _Conversation(joiner, self._post, route, port, cluster.config.pair_path)
-            talk.begin()
-            return talk
+            channel = _Conversation(joiner, self._post, route, port, cluster.config.pair_path)
+            channel.begin()
+            return channel
 
         try:
             return begin()
@@ -134,7 +135,7 @@ class Joining:
             return begin()
 
     def finish(self) -> str:
-        """Find out whether an agreed join is in force on the other gateway, and follow; a periodic job."""
+        """Find out whether an agreed join is in force on the peer, and follow; a periodic job."""
         if self._cluster.foreign or self._cluster.store.joining() is None:
             return "nothing to finish"
         try:
@@ -145,7 +146,7 @@ class Joining:
             return f"not yet: {error.message}"
 
     def _check_ends(self, own: Facts, ends: Ends) -> None:
-        """Check what can be checked without the other gateway."""
+        """Check what can be checked without the peer."""
         state_dir, addresses = self._cluster.config.state_dir, [str(end.address.ip) for end in ends.values()]
         findings = [
             *checks.check_disk(state_dir),
@@ -161,7 +162,9 @@ class Joining:
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
 
-    def _preflight(self, talk: _Conversation, own: Facts, creator: Facts, settings: Settings, member: bool) -> Report:
+    def _preflight(
+        self, channel: _Conversation, own: Facts, creator: Facts, settings: Settings, member: bool
+    ) -> Report:
         report, probe = Report(), self._cluster.hot.probe_address
         report.add("membership", list(checks.check_membership(False, creator)))
         report.add("versions", list(checks.check_versions(own, creator)))
@@ -172,7 +175,7 @@ class Joining:
         report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
         report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
         if report.blocking:
-            return report  # what follows would only repeat it in other words
+            return report  # the remaining checks would report the same problem
         report.add("same_network", list(checks.check_same_network(settings, creator, probe)))
         routes = routes_between(settings, own.node_id, creator.node_id)
         report.add("http", list(checks.check_http(routes, creator)))
@@ -180,22 +183,22 @@ class Joining:
         report.add("files", list(check_files(config)))
         if not report.blocking:
             report.add("ports", list(ports.check_files(routes, own, creator, config)))
-        report.add("database", list(self._check_database(talk, own, creator, settings)))
+        report.add("database", list(self._check_database(channel, own, creator, settings)))
         if not member:  # a member's heartbeat port is in use, and was tried before
-            heard, peer_heard = self._echo(talk, routes, own.heartbeat_port)
+            heard, peer_heard = self._echo(channel, routes, own.heartbeat_port)
             found = checks.check_heartbeats(routes, own.heartbeat_port, own.name, creator, heard, peer_heard)
             report.add("heartbeats", list(found))
         return report
 
     def _check_database(
-        self, talk: _Conversation, own: Facts, creator: Facts, settings: Settings
+        self, channel: _Conversation, own: Facts, creator: Facts, settings: Settings
     ) -> Iterator[Finding]:
-        """Tell each other of the databases, and yield what keeps them from being kept as one."""
+        """Exchange database facts with the peer, and yield the obstacles to replication."""
         here = replication_preflight.identified(self._data.survey(settings) if self._data else None, own.node_id)
-        answer = talk.ask("survey", database=None if here is None else here.to_dict())
+        answer = channel.ask("survey", database=None if here is None else here.to_dict())
         try:
-            told = answer["database"]
-            there = None if told is None else DatabaseFacts.from_dict(told)
+            reported = answer["database"]
+            there = None if reported is None else DatabaseFacts.from_dict(reported)
             joiner, other = GatewayData(own.name, here), GatewayData(creator.name, there)
             yield from replication_preflight.check_own(joiner)
             yield from replication_preflight.check_own(other)
@@ -203,7 +206,7 @@ class Joining:
             if self._data is None or here is None or there is None:
                 return
             if names := replication_preflight.tables_that_differ(here, there):
-                theirs = replication_preflight.layouts_from(talk.ask("layouts", names=names)["layouts"])
+                theirs = replication_preflight.layouts_from(channel.ask("layouts", names=names)["layouts"])
                 yield from replication_preflight.check_layouts(
                     own.name, self._data.layouts(names), creator.name, theirs
                 )
@@ -214,22 +217,22 @@ class Joining:
         )
 
     @staticmethod
-    def _echo(talk: _Conversation, routes: Mapping[str, PeerRoute], port: int) -> tuple[list[str], list[str]]:
+    def _echo(channel: _Conversation, routes: Mapping[str, PeerRoute], port: int) -> tuple[list[str], list[str]]:
         token = os.urandom(32)
         window = EchoWindow(routes, port, token)
         window.open()
         try:
-            talk.ask("echo", token=token.hex())
+            channel.ask("echo", token=token.hex())
             window.start()
         finally:
             heard = window.result()
-        told = talk.ask("echo_result").get("heard", [])
-        if not isinstance(told, list):
+        peer_heard = channel.ask("echo_result").get("heard", [])
+        if not isinstance(peer_heard, list):
             raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?")
-        return heard, [str(kind) for kind in told]
+        return heard, [str(kind) for kind in peer_heard]
 
-    def _agree(self, talk: _Conversation, settings: Settings, host: str, port: int) -> None:
-        granted = talk.ask("propose")
+    def _agree(self, channel: _Conversation, settings: Settings, host: str, port: int) -> None:
+        granted = channel.ask("propose")
         try:
             revision = Revision.from_dict(granted["revision"])
             keys = tuple(_key(key) for key in granted["keys"][:8])
@@ -241,14 +244,14 @@ class Joining:
             facts = None
         if facts is None or revision.settings != settings:
             with suppress(ClusterError):
-                talk.ask("abort", tries=1)
+                channel.ask("abort", tries=1)
             raise PairingFailed("The other gateway's settings have changed meanwhile.", "Repeat the join.")
         digest = revision.digest
         self._cluster.store.begin_joining(revision, keys, retired, facts, host, port)
         try:
-            talk.ask("commit", COMMIT_TRIES, digest=digest)
+            channel.ask("commit", COMMIT_TRIES, digest=digest)
         except ClusterError as error:
-            # Perhaps it was carried out and only the answer is lost: only the other gateway knows.
+            # Perhaps it was carried out and only the answer is lost: only the peer knows.
             log.warning("The answer to the commit is missing: %s", error.message)
             if self._settle(revision, host, port) != "joined":
                 raise
@@ -283,7 +286,7 @@ class Joining:
             try:
                 cluster.hot.apply(cluster.membership(heads))
             except ClusterError:
-                # In force there, impossible here: leave again, so that the other one does not wait for us.
+                # The peer has applied settings that fail here. Leave, so that it does not wait for us.
                 cluster.hot.apply(None)
                 other = self._exchange.peer(heads)
                 cluster.store.forget_cluster()

@@ -1,4 +1,4 @@
-"""Leaving a cluster, going on alone when the other gateway has left, and replacing one that is dead."""
+"""Leaving a cluster, going on alone when the peer has left, and replacing one that is dead."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .rpc import PeerRPC, Recipient
 
 log = logging.getLogger(__name__)
 
-#: Whether somebody still answers at a virtual IP is waited for this long, s.
+#: Timeout of the probe for a virtual IP, s.
 PROBE_S = 0.3
 
 
@@ -24,7 +24,7 @@ class Leaving:
     """Takes a gateway out of the cluster.
 
     :param creator: shows pairing codes.
-    :param hand_over: hands the role over to the other gateway, or raises.
+    :param hand_over: hands the role over to the peer, or raises.
     """
 
     def __init__(
@@ -37,10 +37,10 @@ class Leaving:
         exchange.handle("left", self._on_left)
 
     def leave(self, force: bool = False) -> dict[str, Any]:
-        """Leave the cluster. The other gateway goes on alone; it is told, or, with ``force``, may be absent.
+        """Leave the cluster and notify the peer, which continues alone. With ``force``, it may be unreachable.
 
-        It is told last: it takes another key then, and one that came up with the old one would serve beside it.
-        With ``force`` a gateway that still waits for the last answer to its join gives that up.
+        The peer is notified last because it then changes the key: a gateway that restarted with the old key would
+        become active too. ``force`` also cancels an unfinished join.
 
         :raises ClusterError: this gateway has not left, and is a member as before.
         """
@@ -72,7 +72,7 @@ class Leaving:
         return {"left": True, "peer_informed": False}
 
     def _take_leave(self, force: bool) -> Recipient | None:
-        """Hand the role over; return whom to tell, None if it cannot be reached."""
+        """Hand the role over. Return the peer, or None if it is unreachable."""
         other = self._exchange.peer()
         try:
             self._exchange.ask("hello", timeout_s=3.0, target=other)
@@ -97,7 +97,7 @@ class Leaving:
         return other
 
     def _tell(self, other: Recipient) -> bool:
-        """Tell the other gateway that this one has left; return whether it knows."""
+        """Tell the peer that this one has left; return whether it knows."""
         try:
             self._exchange.ask("left", target=other)
         except ClusterError as error:
@@ -111,7 +111,7 @@ class Leaving:
         return {}
 
     def replace(self) -> dict[str, Any]:
-        """Forget the other gateway, which is dead, and return a pairing code for the one that takes its place.
+        """Forget the peer, which is dead, and return a pairing code for the one that takes its place.
 
         :raises RequestRefused: there is no other gateway, or it shows a sign of life.
         """
@@ -134,7 +134,7 @@ class Leaving:
             return {**self._creator.new_code(), "replaced": peer.name}
 
     def _sign_of_life(self) -> str:
-        """Return what speaks for the other gateway being alive; empty if nothing does."""
+        """Return evidence that the peer is alive; empty if there is none."""
         cluster = self._cluster
         snapshot = cluster.hot.snapshot()
         heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
@@ -153,7 +153,7 @@ class Leaving:
         return "its agent answers"
 
     def _go_on_alone(self, other: str) -> str:
-        """Go on without the other gateway, with a new key: it knows the old one. Return its name."""
+        """Go on without the peer, with a new key: it knows the old one. Return its name."""
         cluster = self._cluster
         with cluster.state_lock:
             heads = cluster.require_heads()
@@ -163,7 +163,7 @@ class Leaving:
             author = cluster.config.node_name
             revision = revisions.draft(heads, settings, cluster.node_id, author, wall_time(), key)
             lineage = (heads.applied.digest, *heads.lineage)[: revisions.MAX_LINEAGE]
-            cluster.store.set_peer(None)  # before what must not have been half done
+            cluster.store.set_peer(None)  # first: the key change must not be left half done
             cluster.store.set_pairing(None)
             cluster.put_in_force(Heads(revision, lineage), keys=[key])
         return gone.name if gone else "The other gateway"

@@ -8,12 +8,12 @@ X25519 with fresh keys on both sides, authenticated by the code::
     offerer -> joiner   ANSWER    confirmation, its answer
 
 Every key comes from HKDF over the shared secret *and* the code, salted with the transcript: both ids, both public
-keys. Each message is bound to all messages before it. The joiner proves its knowledge of the code first: who does
-not know it learns nothing from the offerer. Later knowledge of the code or of the cluster key does not open a
+keys. Each message is bound to all messages before it. The joiner proves its knowledge of the code first: without
+it, an attacker learns nothing from the offerer. Later knowledge of the code or of the cluster key does not open a
 recorded exchange.
 
-Wrong codes do not end a code: nobody guesses 95 random bits in ten minutes, and else anybody on the guests' network
-could keep a gateway from joining.
+Wrong attempts do not invalidate a code. Nobody guesses 95 random bits in ten minutes, and a lockout would let any guest
+keep a gateway from joining.
 
 The offerer keeps no state for a HELLO (its key pair lives as long as the code), so there is nothing to flood. A
 request repeated byte by byte gets the same answer again: that is how a lost answer is recovered.
@@ -42,7 +42,7 @@ from ..errors import PairingFailed
 
 #: How long a code lives, s.
 LIFETIME_S = 600
-#: Joiners that proved the code at the same time (one that starts over counts anew).
+#: Maximum number of authenticated sessions. A joiner that starts over opens a new one.
 MAX_SESSIONS = 4
 #: Requests of one joiner.
 MAX_REQUESTS = 64
@@ -122,7 +122,7 @@ def _check(values: list[int]) -> int:
     return ((total << 1) ^ (0b100101 if total & 16 else 0)) & 31
 
 
-# -- what both sides share ------------------------------------------------------------------------------------
+# -- the encrypted channel ------------------------------------------------------------------------------------
 
 
 class _NotConfirmed(Exception):
@@ -193,7 +193,7 @@ def _message(kind: int, body: bytes) -> bytes:
 
 
 def _parse(data: bytes) -> tuple[int, bytes]:
-    """Return kind and body; kind 0 for what is no pairing message of this version."""
+    """Return kind and body; kind 0 if the data is not a pairing message of this version."""
     if not _PREFIX.size <= len(data) <= MAX_MESSAGE:
         return 0, b""
     magic, version, kind = _PREFIX.unpack_from(data)
@@ -211,13 +211,13 @@ class _Session:
 
 
 class Offerer:
-    """The side that shows the code.
+    """The gateway that shows the code.
 
     :param node_id: this gateway.
     :param secret: the code's hash, see :func:`code_hash`.
     :param expires_at_s: when the code dies, s on the clock of the ``now`` arguments.
     :param joiner: node id that has used the code already; nobody else may then.
-    :param on_wrong_code: called after the first wrong code, and not again: whoever floods us fills no disk.
+    :param on_wrong_code: called for the first wrong code only, so that a flood cannot fill the disk.
     """
 
     def __init__(
@@ -232,7 +232,7 @@ class Offerer:
         self._secret = secret
         self._private = X25519PrivateKey.generate()
         self._on_wrong_code = on_wrong_code
-        self._wrong_code_told = False
+        self._wrong_code_reported = False
         self._sessions: OrderedDict[bytes, _Session] = OrderedDict()
         self.expires_at_s = expires_at_s
         self.joiner = joiner
@@ -294,8 +294,8 @@ class Offerer:
         return _Channel(shared, self._secret, _transcript(joiner, public, self._id, _public(self._private)))
 
     def _wrong_code(self) -> bytes:
-        if not self._wrong_code_told:
-            self._wrong_code_told = True
+        if not self._wrong_code_reported:
+            self._wrong_code_reported = True
             self._on_wrong_code()
         return _refused(_WRONG_CODE)
 
@@ -307,7 +307,7 @@ class Offerer:
 
 
 def refused() -> bytes:
-    """Return the answer of a gateway on which no code lives."""
+    """Return the reply of a gateway without a valid code."""
     return _refused(_CLOSED)
 
 
@@ -328,7 +328,7 @@ class SameIdentity(PairingFailed):
 
 
 class Joiner:
-    """The side on which the code is typed. Call in turn: :meth:`hello`, :meth:`on_offer`, then pairs of
+    """The gateway on which the code is typed. Call in turn: :meth:`hello`, :meth:`on_offer`, then pairs of
     :meth:`request` and :meth:`on_answer`.
 
     :param node_id: this gateway.

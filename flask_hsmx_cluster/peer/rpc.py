@@ -1,4 +1,15 @@
-"""Requests between the two agents: encrypted in an envelope, and sent over any link that works."""
+"""Requests between the two agents: encrypted in an envelope, and sent over any link that works.
+
+The web apps carry them as opaque bytes. A request is encrypted and authenticated under the cluster key for one
+*incarnation* of its receiver: a random number that the receiver draws at start. An incarnation accepts each request
+once, so replays are refused without a clock or a disk. A request for an earlier incarnation gets a challenge with the
+current one, and the sender repeats it. A reply is bound to its request. ::
+
+    magic 4 | version 1 | kind 1 | key id 1 | sender 16 | receiver 16 | incarnation 16 | request id 16
+    salt 16 | ciphertext
+
+All fields are authenticated. Each message has its own key, derived from the cluster key, the header and the salt.
+"""
 
 from __future__ import annotations
 
@@ -44,22 +55,10 @@ _NONCE = bytes(12)
 log = logging.getLogger(__name__)
 #: A handler takes the sender's node id and the arguments, and returns the result.
 Handler = Callable[[str, Json], Json]
-#: A request is sealed anew at most this often, when the other agent has just started.
+#: Maximum number of retries after a challenge.
 MAX_CHALLENGES = 2
-#: So many answers are kept, for a request that comes again over another link because its answer was lost.
+#: Number of cached replies. A request is repeated over another link if its reply was lost.
 ANSWERS_KEPT = 8
-
-
-# Sealed messages between the two agents, carried by the web apps as opaque bytes.
-# A request is encrypted and authenticated under the cluster key for one *incarnation* of its receiver: a random number
-# that the receiver draws at start. Within an incarnation each request is accepted once. So replays are refused without
-# a clock and without a disk; a request for a former incarnation is answered with a challenge that carries the present
-# one, and the sender repeats it. An answer is bound to the request that it answers.
-# ::
-#     magic 4 | version 1 | kind 1 | key id 1 | sender 16 | receiver 16 | incarnation 16 | request id 16
-#     salt 16 | ciphertext
-# All of it is authenticated. The key of a message is derived from the cluster key, the header and the random salt: it
-# serves for one message only, so no nonce has to be kept unique.
 
 
 class SealProblem(Enum):
@@ -87,7 +86,7 @@ class SealRefused(Exception):
 
 
 class StaleIncarnation(Exception):
-    """The receiver has started anew: seal the request again for this incarnation."""
+    """The receiver has restarted: seal the request again for this incarnation."""
 
     def __init__(self, incarnation: bytes) -> None:
         super().__init__("the other agent has started anew")
@@ -99,7 +98,7 @@ class Request:
     """A request as sealed or as opened.
 
     :param sender: node id, 32 hex digits.
-    :param payload: what it says.
+    :param payload: the plaintext.
     :param stale: sealed for a former incarnation: answer with a challenge, carry out nothing.
     """
 
@@ -142,8 +141,9 @@ def open_answer(data: bytes, request: Request) -> bytes:
 
 
 def open_retired(data: bytes, keys: Sequence[Key]) -> Request | None:
-    """Return a request under a retired key, None if it is under another. Whoever it was meant for, and whatever it
-    asks, it has one answer: so it need not be new.
+    """Open a request under a retired key; return None for any other key.
+
+    Such a request always gets the same reply, so receiver and replay are not checked.
 
     :raises SealRefused: it is malformed, or not authentic.
     """
@@ -172,7 +172,7 @@ class Receiver:
     def open_request(self, data: bytes, keys: Sequence[Key]) -> Request:
         """Return a request that is authentic and new, or authentic and ``stale``.
 
-        Who its sender is to this gateway is the caller's business: only that it knows the cluster key is sure.
+        This proves only that the sender knows the cluster key. The caller checks membership.
 
         :raises SealRefused: it is neither.
         """
@@ -245,7 +245,7 @@ def _header(data: bytes) -> tuple[int, int, str, str, bytes, bytes]:
 
 @dataclass(frozen=True)
 class Recipient:
-    """Whom to ask, and how."""
+    """The destination of a request, with routes and keys."""
 
     node_id: str
     http_port: int
@@ -256,7 +256,7 @@ class Recipient:
 class PeerRPC:
     """Asks the other agent, and answers it.
 
-    :param post: sends bytes to the other gateway, see :func:`peer_client.post`.
+    :param post: sends bytes to the peer, see :func:`.http_client.post`.
     """
 
     def __init__(self, cluster: Cluster, post: http_client.Post = http_client.post) -> None:
@@ -271,7 +271,7 @@ class PeerRPC:
         self.refused: Counter[SealProblem] = Counter()
 
     def handle(self, verb: str, handler: Handler, strangers: bool = False) -> None:
-        """Register what answers a verb.
+        """Register the handler of a verb.
 
         :param strangers: also from a node that knows the cluster key but is not in the settings.
         """
@@ -280,7 +280,7 @@ class PeerRPC:
     # -- asking -----------------------------------------------------------------------------------------------
 
     def peer(self, heads: Heads | None = None) -> Recipient:
-        """Return the other gateway of the cluster.
+        """Return the peer as a recipient.
 
         :param heads: the settings that name it; None: those in force.
         :raises RequestRefused: there is none.
@@ -318,8 +318,8 @@ class PeerRPC:
         """Ask the other agent and return its result.
 
         :param repeatable: False for what must not be carried out twice.
-        :raises PeerUnavailable: it cannot be reached, or what answered is not it.
-        :raises ClusterError: what it answered.
+        :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
+        :raises ClusterError: the peer's error.
         """
         target = target or self.peer()
         payload = json.dumps(self._envelope({"verb": verb, "arguments": arguments})).encode()
@@ -352,12 +352,12 @@ class PeerRPC:
     # -- answering --------------------------------------------------------------------------------------------
 
     def answer(self, data: bytes, address: str) -> bytes:
-        """Return the sealed answer to a sealed request.
+        """Return the sealed reply to a sealed request.
 
-        :param address: from where it came. A gateway of this cluster asks from its link addresses only; but what became
-            of its join it may ask from anywhere.
-        A gateway that was replaced knows a retired key. With that it is told so, whatever it asks, and nothing else. It
-        answers nobody itself: it cannot tell who is a member.
+        A replaced gateway uses a retired key, and learns only that it was replaced. It answers no requests itself,
+        because it cannot verify membership.
+
+        :param address: the source address. It must be one of the peer's link addresses, except for the verb ``joined``.
 
         :raises RequestRefused: it is not a request of this cluster; nothing else is said.
         """
@@ -431,13 +431,13 @@ class PeerRPC:
             log.info("Refused a peer message: %s (further ones are only counted)", refusal.value)
         self.refused[refusal] += 1
 
-    # -- what rides along -------------------------------------------------------------------------------------
+    # -- message metadata -------------------------------------------------------------------------------------
 
     def _envelope(self, content: Json) -> Json:
         return {**content, "facts": self._cluster.peer_facts_of_self().__dict__, "role": self._cluster.role()}
 
     def _note(self, sender: str, data: Json) -> None:
-        """Remember what the other gateway tells about itself."""
+        """Store the facts that the peer sends with each message."""
         facts = peer_facts(data.get("facts"))
         if facts is not None and facts.node_id == sender and self._is_member(sender):
             self._cluster.store.note_peer(facts)

@@ -1,7 +1,7 @@
 """PPPoE connections: they are dialled on the active gateway only. A part of the settings, like shared networks.
 
-Their passwords are in the settings that both gateways keep; an answer to a person or a program never has them. There an
-empty password stands for the one that is stored.
+Both gateways store the passwords in the settings. Replies never contain them. In a request, an empty password means the
+stored one.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Any
 
 from ..errors import ConfigError
-from ..settings.values import Json, printable, read
+from ..settings.values import Json, printable, read, write
 
 KEY = "pppoe"
 MAX_CONNECTIONS = 16
@@ -27,7 +27,7 @@ _Text = Annotated[str, printable(LONGEST)]
 class Connection:
     """A PPPoE connection.
 
-    :param name: what it is called, by people and by pppd's scripts.
+    :param name: display name; also passed to pppd's scripts.
     :param port: name of the network port on both gateways.
     :param service: name of the service that the provider wants to be asked for; empty: any.
     :param concentrator: name of the access concentrator that may answer; empty: any.
@@ -72,7 +72,7 @@ class Connection:
 
 def to_dict(connections: tuple[Connection, ...]) -> Json:
     """Return the dict form with passwords; without connections there is no key, so that older digests stay equal."""
-    return {KEY: [dict(vars(one)) for one in connections]} if connections else {}
+    return {KEY: write(connections)} if connections else {}
 
 
 def masked(settings: Mapping[str, Any]) -> Json:
@@ -85,13 +85,12 @@ def masked(settings: Mapping[str, Any]) -> Json:
 def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> Json:
     """Return settings in dict form where the passwords that are left empty are the stored ones.
 
-    A stored password goes with the connection of its name only. So that nobody sends it elsewhere unawares, it has to
-    be typed again for another port or user name.
+    A password must be entered again if name, port or user change, so that it is not sent elsewhere by accident.
     """
     rows = settings.get(KEY)
     if not isinstance(rows, list):
         return dict(settings)
-    stored = {(one.name, one.port, one.user): one.password for one in present}
+    stored = {(entry.name, entry.port, entry.user): entry.password for entry in present}
     return {**settings, KEY: [
         {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
         for row in rows

@@ -1,7 +1,7 @@
 """One run of ``pppd`` with its PPPoE plugin: its options, its log, its end.
 
-What is secret goes to it in a file that only its user can read and that is removed as soon as ``pppd`` has read it.
-Of its log only what is known is understood; nothing else of it goes anywhere.
+Secrets are passed in a file that only its owner can read, and that is removed as soon as ``pppd`` has read it. Only
+known log lines are parsed; the rest is discarded.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from .config import Connection as Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
-#: The provider's silence that ends a session: echoes of the link every so many seconds, so many unanswered.
+#: LCP echo interval, s, and the number of unanswered echoes that ends a session.
 ECHO_EVERY_S, ECHOES_LOST = 2, 3
-#: Asking for a concentrator: first wait, s (it doubles), and how often.
+#: PADI timeout, s (it doubles), and number of attempts.
 DISCOVERY_S, DISCOVERIES = 1, 3
-#: A question of the negotiation is asked again after so many seconds, so often; one for the end of the link but once.
-#: By itself pppd waits 3 s, and the first is always lost where the provider's end starts after ours.
+#: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
+#: s, and the first request is always lost if the provider's end starts after ours.
 ASK_AGAIN_S, ASKED = 1, 30
 #: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
 ROUTE_METRIC = 5
-#: What only root may say: without privilege it has to stand in that file.
+#: Privileged options. Without root, they must be in :data:`PEER_FILE`.
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}")
 LONGEST_LOG_LINE = 4096
-#: What is read of its log in one go, bytes; pppd that has said more meanwhile is ended.
+#: Maximum log output per read, bytes. A pppd that writes more is killed.
 LOG_MOST = 256 * 1024
 _ETHERTYPE, _PADT = 0x8863, 0xA7
 
@@ -44,7 +44,7 @@ def quoted(text: str) -> str:
 
     :raises ConfigError: pppd could take it for more than one word.
     """
-    if not text.isprintable():  # a line's end among them: checked here again, whoever calls
+    if not text.isprintable():  # includes line breaks; checked again here, for every caller
         raise ConfigError("A text for pppd has signs in it that cannot be printed.")
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
@@ -79,9 +79,9 @@ def options(connection: Connection, privileged: bool) -> str:
 
 @dataclass
 class PppdLog:
-    """What pppd has told in its log.
+    """The state parsed from pppd's log.
 
-    :param session: the session's number, with :attr:`concentrator_mac` and :attr:`own_mac` its whole name.
+    :param session: the session id; unique together with :attr:`concentrator_mac` and :attr:`own_mac`.
     :param fault: what went wrong, in words.
     :param wrong_password: the provider refused user name and password.
     """
@@ -98,7 +98,7 @@ class PppdLog:
     ended_properly: bool = False
 
     def take(self, line: str, port: str) -> None:
-        """Take note of a line of the log."""
+        """Parse a log line."""
         for pattern, what in _LINES:
             if found := pattern.match(line):
                 getattr(self, f"_on_{what}")(*found.groups(), **({"port": port} if what == "silence" else {}))
@@ -152,7 +152,7 @@ _LINES = tuple(
         (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", "error"),
         (r"No response to \d{1,5} echo-requests", "unanswered"),
         (r"Sent PADT", "padt"),
-        # The plugin ends with the status of any error, before pppd would say it by its own.
+        # The plugin exits with the generic error status before pppd can report the specific one.
         (r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported", "kernel"),
     )
 )
@@ -172,7 +172,7 @@ _EXITS = {
 
 
 class Pppd:
-    """A run of pppd. One thread, which must live as long as it; :meth:`kill` may come from any.
+    """A pppd process. Use it from one thread, which must outlive it; any thread may call :meth:`kill`.
 
     :param program: path of pppd.
     :param directory: where the options file goes; ours alone.
@@ -221,7 +221,7 @@ class Pppd:
         return self._process.stdout.fileno()
 
     def read(self) -> bool:
-        """Take what is in its log; return whether it still runs."""
+        """Read the pending log output; return whether pppd still runs."""
         process = self._process
         if process is None or self.code is not None:
             return False
@@ -230,7 +230,7 @@ class Pppd:
             while left > 0:
                 if closed := not (data := os.read(self.fileno(), 65536)):
                     break
-                left -= len(data)  # not the pieces: of a pppd that is just writing there are many
+                left -= len(data)  # count bytes, not reads: a pppd that is writing causes many short reads
                 *lines, self._rest = (self._rest + data).split(b"\n")
                 self._rest = self._rest[-LONGEST_LOG_LINE:]
                 for line in lines:
@@ -266,7 +266,7 @@ class Pppd:
         self._tell_provider()
 
     def _tell_provider(self) -> None:
-        """Send the PADT that pppd has not: Debian's ends the link in it, and leaves the session below it alone."""
+        """Send a PADT if pppd has not. Debian's pppd ends the PPP link but leaves the PPPoE session open."""
         if self.told.session and not self.told.ended_properly:
             send_padt(self.connection.port, self.told.own_mac, self.told.concentrator_mac, self.told.session)
             self.told.ended_properly = True
@@ -294,12 +294,12 @@ def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> N
 
 
 def end_orphans(directory: Path) -> None:
-    """End what an earlier process has left: each pppd whose options file was in our directory."""
+    """Terminate each pppd left by an earlier worker. Its options file was in our directory."""
     mark = f"{directory}/".encode()
     for place in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):
             words = (place / "cmdline").read_bytes().split(b"\0")
-            if any(one == b"file" and other.startswith(mark) for one, other in itertools.pairwise(words)):
+            if any(option == b"file" and other.startswith(mark) for option, other in itertools.pairwise(words)):
                 os.kill(int(place.name), signal.SIGTERM)
     for file in directory.glob("*.options"):
         with contextlib.suppress(OSError):

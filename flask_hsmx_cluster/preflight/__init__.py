@@ -1,1 +1,1 @@
-"""What is looked at before a cluster is formed or changed, so that it is refused with nothing changed."""
+"""Checks that run before a cluster is formed or changed, so that a refusal changes nothing."""

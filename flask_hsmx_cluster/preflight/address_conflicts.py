@@ -1,4 +1,4 @@
-"""Asking on the wire whether anybody else has an address that is to be shared."""
+"""Duplicate address detection for addresses that are about to be shared."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
 def check_new_ports(
     settings: Settings, present: Settings, ports: Mapping[str, Sequence[Port]]
 ) -> Iterator[Finding]:
-    """Has the port that a virtual IP moves to a carrier on both gateways? Else the move would end in a fail-over.
+    """Check that a virtual IP's new port has a carrier on both gateways. Otherwise the move causes a failover.
 
     :param ports: the gateways' ports as far as they are known, by node id.
     """
@@ -61,7 +61,7 @@ def check_new_ports(
                 )
 
 
-#: New addresses that are looked for on a port before they are saved. They take ten seconds.
+#: Maximum number of new addresses probed per port. Probing that many takes ten seconds.
 MOST_PROBED = 100
 #: Asks who answers for many addresses, see :meth:`HeartbeatService.probe_addresses`.
 ProbeMany = Callable[[Mapping[str, Sequence[str]]], Mapping[tuple[str, str], Sequence[str]]]
@@ -73,10 +73,10 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
     :param new: each with its place in the settings; of a port the first :data:`MOST_PROBED` are looked for.
     """
     wanted: dict[str, list[str]] = {}
-    for _where, one in new:
-        some = wanted.setdefault(one.port, [])
-        if len(some) < MOST_PROBED:
-            some.append(str(one.address.ip))
+    for _where, entry in new:
+        addresses = wanted.setdefault(entry.port, [])
+        if len(addresses) < MOST_PROBED:
+            addresses.append(str(entry.address.ip))
     if not wanted:
         return
     try:
@@ -85,11 +85,11 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
         text = f"The new addresses cannot be looked for: {error.message}"
         yield Finding("probe_failed", text, error.remedy, new[0][0])
         return
-    for where, one in new:
-        if macs := answered.get((one.port, str(one.address.ip))):
+    for where, entry in new:
+        if macs := answered.get((entry.port, str(entry.address.ip))):
             yield Finding(
                 "address_in_use",
-                f"Another machine ({', '.join(macs[:3])}) answers for {one.address.ip} on {one.port}.",
+                f"Another machine ({', '.join(macs[:3])}) answers for {entry.address.ip} on {entry.port}.",
                 "Choose a free address, or take it away from that machine.",
                 f"{where}.address",
             )
@@ -97,4 +97,4 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
 
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
     """Return how many new addresses :func:`check_shared` leaves out."""
-    return sum(max(0, count - MOST_PROBED) for count in Counter(one.port for _where, one in new).values())
+    return sum(max(0, count - MOST_PROBED) for count in Counter(entry.port for _where, entry in new).values())

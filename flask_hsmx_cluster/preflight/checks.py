@@ -1,8 +1,7 @@
-"""Preflight: what is checked on both gateways before anything is changed. The table is in ``docs/preflight.md``.
+"""Preflight checks, which run on both gateways before any change. ``docs/preflight.md`` lists them.
 
-Facts are gathered first (:class:`Facts`), then judged by pure functions; what must be tried on the wire (a
-virtual IP's owner, heartbeats in each direction, the web ports) has a function each. A gateway judges its own side
-and what it sees of the other.
+Pure functions evaluate the gathered :class:`Facts`. Each network probe (a virtual IP's owner, heartbeats in each
+direction, the web ports) has its own function. A gateway checks itself and its view of the peer.
 """
 
 from __future__ import annotations
@@ -30,15 +29,15 @@ from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 PROTOCOL_LEAST = 1
 CLOCK_DIFFERENCE_S = 5.0
 DISK_FREE_LEAST = 50 * 1024 * 1024
-#: Ports of the other gateway that are looked at, a VLAN for each network that there can be among them; own addresses
-#: of all these together: the rules compare each with whatever is shared.
+#: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
+#: address with every shared one.
 MOST_PORTS, MOST_ADDRESSES = 2048, 4096
 
 #: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
 ECHO_WINDOW_S = 0.6
 ECHO_EVERY_S = 0.05
 
-#: What each check asks, in words, for the list of what was checked.
+#: The label of each check in the report.
 CHECKS = {
     "settings": "The settings make sense",
     "carrier": "Every port used has a cable",
@@ -65,7 +64,7 @@ CHECKS = {
 
 @dataclass
 class Report:
-    """What was checked and what was found."""
+    """The checks that ran, and their findings."""
 
     findings: list[Finding] = field(default_factory=list)
     checked: dict[str, bool] = field(default_factory=dict)
@@ -73,7 +72,7 @@ class Report:
     def add(self, check: str, findings: Sequence[Finding]) -> None:
         """Note the outcome of a check; a warning leaves it passed."""
         self.findings.extend(findings)
-        self.checked[check] = self.checked.get(check, True) and not any(one.blocking for one in findings)
+        self.checked[check] = self.checked.get(check, True) and not any(finding.blocking for finding in findings)
 
     @property
     def blocking(self) -> list[Finding]:
@@ -90,12 +89,12 @@ class Report:
 
 @dataclass(frozen=True)
 class Facts:
-    """What a gateway tells about itself while pairing.
+    """A gateway's report about itself during pairing.
 
     :param wall_s: its wall clock, s since the epoch.
     :param in_cluster: whether it belongs to a cluster of two already.
-    :param machine: stands for its machine id; "" where that is not known.
-    :param host_key: the same of its sshd's host key.
+    :param machine: digest of its machine id; empty if unknown.
+    :param host_key: digest of its SSH host key.
     """
 
     node_id: Annotated[str, matches("[0-9a-fA-F]{32}")]
@@ -153,7 +152,7 @@ def ports_from(data: Any) -> tuple[Port, ...]:
 
 
 def check_disk(state_dir: str) -> Iterator[Finding]:
-    """Is there room for the node store?"""
+    """Check the free disk space for the node store."""
     free = shutil.disk_usage(state_dir).free
     if free < DISK_FREE_LEAST:
         yield Finding(
@@ -179,7 +178,7 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
 
 
 def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joining: bool) -> Iterator[Finding]:
-    """Has every port used a carrier? Before the other gateway is there, its cables may be dead."""
+    """Check that every port in use has a carrier. Links may be down until the peer joins."""
     by_name = {str(port["name"]): port for port in ports}
     used = {vip.port: True for vip in settings.virtual_ips}
     for link in settings.links:
@@ -252,7 +251,7 @@ def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
     """Do the settings make sense on both? A missing port of a virtual IP is :func:`check_port_names`' business."""
     found = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
-    return [one for one in found if one.key != "port_missing" or not one.field.startswith("virtual_ips")]
+    return [item for item in found if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
 
 
 def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Finding]:
@@ -295,7 +294,7 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
 
 
 def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
-    """Return the routes to the other gateway by kind of link: sync first, then backup, then service."""
+    """Return the routes to the peer by kind of link: sync first, then backup, then service."""
     order = {"sync": 0, "backup": 1, "service": 2}
     return {
         link.kind: PeerRoute(str(link.ends[own_id].address.ip), str(link.ends[peer_id].address.ip))
@@ -305,7 +304,7 @@ def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, P
 
 
 def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerFacts) -> Iterator[Finding]:
-    """Can the other gateway's web app be reached over each link?"""
+    """Can the peer's web app be reached over each link?"""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
             yield Finding(
@@ -345,7 +344,7 @@ def check_heartbeats(
 
 
 class EchoWindow:
-    """Sends test datagrams to the other gateway's heartbeat port and listens on this one's, for a short time.
+    """Sends test datagrams to the peer's heartbeat port and listens on this one's, for a short time.
 
     Both gateways run one at the same time, over all links. Senders use another port, so that each direction is
     judged on its own: a firewall that only lets answers in does not pass as open.
@@ -364,7 +363,7 @@ class EchoWindow:
         self._threads: list[threading.Thread] = []
 
     def open(self) -> None:
-        """Start to listen. What cannot be bound is simply not heard."""
+        """Start listening. A link whose address cannot be bound counts as silent."""
         for kind, route in self._routes.items():
             listener = socket.socket(_family(route.local), socket.SOCK_DGRAM)
             try:
@@ -384,7 +383,7 @@ class EchoWindow:
             self._threads.append(thread)
 
     def result(self) -> list[str]:
-        """Wait for the end and return the kinds of links over which the other gateway was heard."""
+        """Wait for the end and return the kinds of links over which the peer was heard."""
         for thread in self._threads:
             thread.join(10)
         for listener in self._listeners.values():
@@ -400,7 +399,7 @@ class EchoWindow:
             except OSError:
                 return
             while time.monotonic() < end:
-                with suppress(OSError):  # no route, or a firewall here: the other one will not hear it
+                with suppress(OSError):  # no route, or a firewall here: the peer will not hear it
                     sender.sendto(self._token, (route.remote, self._port))
                 self._listen(kind, route, listener)
 

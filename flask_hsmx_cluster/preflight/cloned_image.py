@@ -1,7 +1,7 @@
-"""Two gateways that were made from one firmware image: what of it must not be the same on both.
+"""Detects identifiers that two gateways have inherited from one firmware image.
 
-What is the cluster's own (node ids, the database's certificate and password, keys for files) each gateway makes anew by
-itself when it joins. The rest is the system's, and is named.
+A joining gateway regenerates the cluster's own secrets (node id, database certificate and password, keys for files).
+Those of the operating system are only reported.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 
 def digest(secret: str) -> str:
-    """Return what stands for a machine id, which is nobody's business, or a key; "" if there is none."""
+    """Return the digest of a confidential machine id or key; empty for an empty one."""
     return hashlib.sha256(f"hsmx_cluster {secret}".encode()).hexdigest()[:32] if secret else ""
 
 
 def check_image(own: Facts, peer: Facts) -> Iterator[Finding]:
-    """Yield what both systems have from one image and should have of their own.
+    """Yield a warning for each identifier that should differ but does not.
 
     :param own: of the gateway that joins: it is the one to be changed.
     """

@@ -1,4 +1,4 @@
-"""Trying the ports between the two gateways for real: what a firewall closes is said with its direction and remedy."""
+"""Probes the ports between the gateways, and reports each closed one with its direction and remedy."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from .checks import Facts
 
 #: Most ports of one gateway that are tried.
 MOST_SERVICES = 8
-#: How the kernel says that nothing listens on a port, or that a firewall answers in its place.
+#: The error if nothing listens on a port, or if a firewall rejects the connection.
 REFUSED = "connection refused"
 
 
 @dataclass(frozen=True)
 class Trial:
-    """What came of trying one port over one link.
+    """The result of probing one port over one link.
 
     :param kind: of link.
     :param why: empty: it is open; else why not.
@@ -35,25 +35,25 @@ class Trial:
     why: Text
 
 
-def try_ports(routes: Mapping[str, PeerRoute], some: Iterable[Service]) -> list[Trial]:
-    """Try to connect to the TCP ports of the other gateway over each link, all at the same time: a second at most."""
-    wanted = [(kind, route, one) for one in some if one.protocol == "tcp"
-              for kind, route in routes.items() if goes_over(one.use, kind)]
+def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[Trial]:
+    """Try to connect to the TCP ports of the peer over each link, all at the same time: a second at most."""
+    wanted = [(kind, route, service) for service in targets if service.protocol == "tcp"
+              for kind, route in routes.items() if goes_over(service.use, kind)]
     found: dict[int, str] = {}
 
     def attempt(number: int, route: PeerRoute, port: int) -> None:
         found[number] = reachable(route, port)
 
     threads = [
-        threading.Thread(target=attempt, args=(number, route, one.port), name=f"try {one.port}", daemon=True)
-        for number, (_kind, route, one) in enumerate(wanted)
+        threading.Thread(target=attempt, args=(number, route, service.port), name=f"try {service.port}", daemon=True)
+        for number, (_kind, route, service) in enumerate(wanted)
     ]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(10)
-    return [Trial(kind, str(one.use), one.port, found.get(number, "no answer in time"))
-            for number, (kind, _route, one) in enumerate(wanted)]
+    return [Trial(kind, str(service.use), service.port, found.get(number, "no answer in time"))
+            for number, (kind, _route, service) in enumerate(wanted)]
 
 
 def check_tried(
@@ -66,29 +66,30 @@ def check_tried(
     :param routes: as the sender has them.
     """
     idle = (Use.RSYNC,) if config.files else (Use.RSYNC, Use.SSH)
-    for one in trials:
-        if not one.why or one.kind not in routes or (one.use in idle and one.why == REFUSED):
+    for trial in trials:
+        if not trial.why or trial.kind not in routes or (trial.use in idle and trial.why == REFUSED):
             continue
-        route, what = routes[one.kind], USES[Use(one.use)]
+        route, what = routes[trial.kind], USES[Use(trial.use)]
         yield Finding(
             "port_closed",
-            f"{sender} does not reach {receiver} at {route.remote}, TCP port {one.port} ({what}), over the {one.kind} "
-            f"link: {one.why}.",
-            f"Let {route.local} reach TCP port {one.port} in the firewall of {receiver}; "
+            f"{sender} does not reach {receiver} at {route.remote}, TCP port {trial.port} ({what}), over the "
+            f"{trial.kind} link: {trial.why}.",
+            f"Let {route.local} reach TCP port {trial.port} in the firewall of {receiver}; "
             "`flask cluster firewall rules` there prints the rule. See also whether the cable is in order, "
             "and the port's program runs.",
-            f"links.{one.kind}", blocking=False,
+            f"links.{trial.kind}",
+            blocking=False,
         )
 
 
 def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config: AgentConfig) -> Iterator[Finding]:
-    """While forming: can files go? All other ports are checked by what uses them.
+    """Probe the ports for file transfer while forming. The other ports have their own checks.
 
     :param config: this gateway's; both have the same ports for files.
     """
     stated = config.stated_files
-    some = services([own.firmware, peer.firmware], ssh=stated.ssh_port, rsync=stated.rsync_port)
-    tried = try_ports(routes, [one for one in some if one.use in (Use.SSH, Use.RSYNC)])
+    used = services([own.firmware, peer.firmware], ssh=stated.ssh_port, rsync=stated.rsync_port)
+    tried = try_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
     yield from check_tried(tried, routes, own.name, peer.name, config)
 
 

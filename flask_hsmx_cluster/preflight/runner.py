@@ -1,4 +1,4 @@
-"""Runs the checks of this gateway's own side, in their order."""
+"""Runs this gateway's local checks in order."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class LocalPreflight:
         self._data, self._arbiter = data, arbiter
 
     def run(self, settings: Settings | None, heads: Heads | None) -> Report:
-        """Check this gateway's side of settings, or only what does not depend on any."""
+        """Check settings on this gateway. Without settings, run only the checks that need none."""
         config = self._cluster.config
         report, node_id, ports = Report(), self._cluster.node_id, self._cluster.hot.ports()
         report.add("disk", list(checks.check_disk(config.state_dir)))
@@ -42,7 +42,7 @@ class LocalPreflight:
             return report
         report.add("settings", rules.check(settings, {node_id: ports}) + rules.missing(settings))
         if report.blocking:
-            return report  # the wire cannot tell anything about settings that make no sense
+            return report  # probing is pointless with invalid settings
         report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
         report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
         if heads is None:
@@ -63,6 +63,6 @@ class LocalPreflight:
         return report
 
     def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
-        """Return who answers for an address, the other gateway of the cluster excepted."""
+        """Return the MACs that answer for an address, except the peer's."""
         ours = self._cluster.hot.peer_macs().get(port)
         return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac != ours]

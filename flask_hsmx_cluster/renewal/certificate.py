@@ -1,4 +1,4 @@
-"""What is known of a certificate. Pure: reading one from the wire is :mod:`.probe`'s."""
+"""A certificate's names and validity. :mod:`.probe` reads it from a server."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class Certificate:
     """A certificate as a server shows it.
 
     :param fingerprint: SHA-256, 64 hex digits.
-    :param names: for whom it is: its alternative names, or else its common name.
-    :param not_before: from when it is good, s since 1970.
-    :param not_after: until when.
+    :param names: its subject alternative names, or else its common name.
+    :param not_before: start of validity, s since 1970.
+    :param not_after: end of validity.
     """
 
     fingerprint: Annotated[str, matches("[0-9a-f]{64}")]
@@ -37,7 +37,7 @@ class Certificate:
     not_after: Timestamp
 
     def validity(self, now: float) -> Validity:
-        """Return whether it is good.
+        """Return whether the certificate is valid.
 
         :param now: s since 1970.
         """
@@ -50,7 +50,7 @@ class Certificate:
         return int((self.not_after - now) // DAY_S)
 
     def severity(self, now: float) -> Severity | None:
-        """Return how bad it is that it ends, or is not good yet; None: all is well."""
+        """Return the alarm severity if the certificate is invalid or expires soon, else None."""
         if self.validity(now) != "valid" or self.not_after - now < CRITICAL_DAYS * DAY_S:
             return "critical"
         return "warning" if self.not_after - now < WARNING_DAYS * DAY_S else None

@@ -1,7 +1,7 @@
-"""The guide: in which order both gateways are renewed, and how far that is. Pure.
+"""The order and progress of a rolling renewal. Pure logic.
 
-Only the start is remembered. How far it is follows from what both gateways are now, so that days, restarts and
-fail-overs may lie between two steps, and nobody ticks anything off.
+Only the start is stored. Progress is derived from the gateways' current state, so days, restarts and failovers may lie
+between two steps, and no step needs a confirmation.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ Kind = Literal["certificate", "firmware", "extension"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 StepKey = Literal["install", "reboot", "seen", "failover"]
 State = Literal["done", "now", "next"]
-#: Longest text of what a gateway tells of itself.
+#: Maximum length of a text in a gateway's report.
 MOST_TEXT = 128
-#: Renewals by which another gateway can be ahead of this one; a number beyond is made up, and could not be counted on.
+#: Maximum lead of the peer's renewal number. A larger one is bogus, and could exhaust the counter.
 MOST_AHEAD = 1000
 
 
 @dataclass(frozen=True)
 class GatewayFacts:
-    """What a gateway is now.
+    """A gateway's current state.
 
     :param boot: id of its boot: another one after each restart of the machine.
-    :param https: it is stated where its own HTTPS port is.
+    :param https: whether its HTTPS address is configured.
     :param certificate: what that port showed last in this boot, or None.
     :param problem: why nothing was seen; may be empty.
     :param protocol_least: the oldest protocol that it still understands.
@@ -56,7 +56,7 @@ class GatewayFacts:
 
 @dataclass(frozen=True)
 class Before:
-    """What a gateway was at the start.
+    """A gateway's state at the start of a renewal.
 
     :param fingerprint: empty: no certificate was seen then.
     :param not_after: s since 1970; 0 without a certificate.
@@ -99,7 +99,7 @@ class Guide:
     ended_at: Annotated[Text, REQUIRED] = ""
 
     def is_newer_than(self, other: Guide | None) -> bool:
-        """Return whether it is to replace another one that a gateway has; of two alike neither does."""
+        """Return whether this renewal supersedes another. Equal ones do not supersede each other."""
         if self.number - (other.number if other else 0) > MOST_AHEAD:
             return False
         return other is None or self._rank() > other._rank()
@@ -144,10 +144,10 @@ class GuideStep:
 
 @dataclass(frozen=True)
 class GuideProgress:
-    """How far a renewal is.
+    """The progress of a renewal.
 
     :param first: id of the gateway that goes first.
-    :param renewed: ids of those that are through.
+    :param renewed: ids of the renewed gateways.
     """
 
     first: str
@@ -164,18 +164,18 @@ class GuideProgress:
 
 
 def progress(guide: Guide, facts: Mapping[str, GatewayFacts], active: str | None, now: float) -> GuideProgress:
-    """Return how far it is.
+    """Return the progress of a renewal.
 
-    The passive gateway is the one to work on, whichever that is: if the role has moved by itself meanwhile, the order
-    follows. Once one is renewed, the other one's turn comes when the renewed one is active.
+    Work is always done on the passive gateway, so a failover changes the order. The second gateway's turn begins when
+    the renewed gateway is active.
 
     :param facts: by node id; those of a gateway that is not heard are the last known, or missing.
     :param active: id of the active gateway; None: not known.
     :param now: s since 1970.
     """
-    begun = {one.node_id: one for one in guide.before}
-    renewed = frozenset(node for node, one in begun.items() if _is_renewed(guide.kind, one, facts.get(node), now))
-    first, second = (one.node_id for one in guide.before)
+    begun = {gateway.node_id: gateway for gateway in guide.before}
+    renewed = frozenset(node for node, start in begun.items() if _is_renewed(guide.kind, start, facts.get(node), now))
+    first, second = (gateway.node_id for gateway in guide.before)
     if (len(renewed) == 1 and second in renewed) or (not renewed and active == first):
         first, second = second, first
     moved = len(renewed) == 2 or (first in renewed and active == first)
@@ -190,7 +190,7 @@ def progress(guide: Guide, facts: Mapping[str, GatewayFacts], active: str | None
 def _on(kind: Kind, before: Before, facts: GatewayFacts | None, turn: bool, now: float) -> Iterator[GuideStep]:
     """Yield the steps on one gateway.
 
-    That something is installed is known only once it is in force, hence after the reboot.
+    An installation is detected only when it takes effect, after the reboot.
 
     :param turn: whether it is this one's turn.
     """
@@ -242,7 +242,7 @@ def _is_renewed(kind: Kind, before: Before, facts: GatewayFacts | None, now: flo
 def checks(
     kind: Kind, target: GatewayFacts | None, other: GatewayFacts, before: Sequence[Before], now: float
 ) -> Iterator[Finding]:
-    """Yield what speaks against a fail-over now; what blocks forbids it.
+    """Yield objections to a failover now. A blocking finding forbids it.
 
     :param target: the gateway that would become active; None: nothing is known of it.
     :param other: the one that is active.
@@ -272,8 +272,8 @@ def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: floa
         yield Finding("renewal_invalid", f"The certificate that {name} shows {word}.",
                       f"Install a valid one on {name} and reboot it; see whether its clock is right.")  # fmt: skip
     else:
-        former = next((one.names for one in before if one.node_id == target.node_id), ())
-        if lost := [one for one in former if one not in seen.names]:
+        former = next((gateway.names for gateway in before if gateway.node_id == target.node_id), ())
+        if lost := [host for host in former if host not in seen.names]:
             names = ", ".join(lost)
             yield Finding("renewal_names", f"The certificate that {name} shows now is not for {names} any more.",
                           "Was that meant? Else ask for one with the former names.", blocking=False)  # fmt: skip

@@ -18,13 +18,13 @@ MAX_CREDENTIALS = 64 * 1024
 
 @dataclass(frozen=True)
 class PeerDatabase:
-    """The other gateway's database.
+    """The peer's database.
 
     :param addresses: its link addresses, the sync link's first.
-    :param former: addresses that it had a moment ago: it is let in from these, too.
-    :param own_password: with which it logs in here; ``password``: with which we log in there.
-    :param certificate: its server's certificate, PEM; "" as long as it has not told.
-    :param system: its server's system identifier; "" as long as it has not told.
+    :param former: its recent addresses, which are still admitted.
+    :param own_password: the peer's password for our database; ``password``: ours for the peer's.
+    :param certificate: its server's certificate, PEM; empty until reported.
+    :param system: its server's system identifier; empty until reported.
     """
 
     node_id: str
@@ -41,13 +41,13 @@ class PeerDatabase:
 
 @dataclass(frozen=True)
 class ReplicatorConfig:
-    """What the replicator is told once, and again when it changes.
+    """The configuration that the agent sends to the replicator, at start and on each change.
 
     :param dsn: connection string of the agent's role, over the local socket.
     :param peer: None while this gateway is alone in its cluster.
-    :param scope: as the host declares it; in force is what of it the host has made already.
-    :param synchronous: commits are to wait for the other gateway while it keeps up.
-    :param listen: this gateway's own addresses on the links, at which the other one looks for its server.
+    :param scope: as declared by the host. It applies to the tables that already exist.
+    :param synchronous: commits are to wait for the peer while it keeps up.
+    :param listen: this gateway's own addresses on the links, at which the peer looks for its server.
     """
 
     dsn: str = field(repr=False)
@@ -64,7 +64,7 @@ class ReplicatorConfig:
 
 
 def setup_from(arguments: Json) -> ReplicatorConfig:
-    """Return a set-up from what the agent sends."""
+    """Return the configuration in the agent's message."""
     return ReplicatorConfig(
         dsn=arguments["dsn"],
         node_id=arguments["node_id"],
@@ -72,19 +72,16 @@ def setup_from(arguments: Json) -> ReplicatorConfig:
         scope=Scope.from_json(arguments.get("declared") or arguments["scope"]),
         name=arguments["name"],
         synchronous=arguments["synchronous"],
-        listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not tell it
+        listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send it
     )
-
-
-# What ``flask cluster database prepare`` leaves for the agent: how to log in to this gateway's own database.
 
 
 @dataclass(frozen=True)
 class Credentials:
-    """What the replicator needs to use this gateway's database.
+    """Credentials for the local database, written by ``flask cluster database prepare``.
 
     :param dsn: libpq's connection string of the role ``hsmx_cluster_agent``, with its password.
-    :param certificate: the server's certificate, PEM, for the other gateway to pin.
+    :param certificate: the server's certificate, PEM, for the peer to pin.
     """
 
     refuses_unknown_keys = True

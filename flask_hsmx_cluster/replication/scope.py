@@ -1,4 +1,4 @@
-"""What two gateways share: tables, rows and columns, as data that the agent and the replicator can be handed.
+"""The replication scope: the shared tables, rows and columns, as data for the agent and the replicator.
 
 Pure: no database, no Flask, no SQLAlchemy. :mod:`.declare` makes a :class:`Scope` from the host's declarations.
 Whatever a :class:`TableScope` holds was checked when it was made, so that it may stand in SQL: names are always
@@ -16,7 +16,7 @@ decides where it works. It is sound under three conditions, which are checked:
 - a value is never stored out of line, because an update does not send an unchanged one, and the trigger would swap what
   was swapped before. Long types are refused, and the columns' storage is set to PLAIN.
 
-Whoever reads such a row on one gateway for the other uses :meth:`TableScope.swapped`.
+Use :meth:`TableScope.swapped` to read such a row on behalf of the peer.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ _WORDS = {"and", "or", "not", "in", "is", "null", "true", "false"}
 
 @dataclass(frozen=True)
 class TableScope:
-    """What of one table is shared.
+    """The shared part of one table.
 
     :param schema: the table's schema in PostgreSQL, for example ``public``.
     :param table: the table's name.
     :param kind: ``shared``: a commit waits for both gateways. ``bulk``: shared, may lag. ``local``: not shared.
     :param rows: SQL condition of the shared rows over columns of ``key``; empty: all rows.
     :param columns: columns that travel, if some do not; empty: all.
-    :param mirrored: pairs of columns of which each gateway's first is the other one's second.
+    :param mirrored: pairs of columns of which each gateway's first is the peer's second.
     :param key: columns that identify a row on both gateways; empty: the primary key, as the database has it.
     :param sequences: sequences that feed the table without belonging to one of its columns, as ``name`` or
         ``schema.name``. Those that belong to a column (serial, identity) are found in the database's catalogue.
@@ -116,14 +116,14 @@ class TableScope:
         return self.kind != "local" and not self.rows
 
     def swapped(self, column: str) -> str:
-        """Return which column of the other gateway holds what this one holds here."""
-        for one, other in self.mirrored:
-            if column in (one, other):
-                return other if column == one else one
+        """Return which column of the peer holds what this one holds here."""
+        for first, other in self.mirrored:
+            if column in (first, other):
+                return other if column == first else first
         return column
 
     def as_peer_sees(self, row: Mapping[str, Any]) -> Json:
-        """Return a row of one gateway, by column, as the other gateway stores it."""
+        """Return a row of one gateway, by column, as the peer stores it."""
         return {self.swapped(column): value for column, value in row.items()}
 
     def wrong(self, field: str, problem: str, remedy: str = "Correct the declaration of this table.") -> ConfigError:
@@ -180,9 +180,9 @@ class TableScope:
 
 @dataclass(frozen=True)
 class Scope:
-    """What two gateways share of one database.
+    """The shared part of one database.
 
-    :param findings: what the host's models ask for and no scope can give, for the checks before forming.
+    :param findings: unsupported demands of the host's models, for the preflight checks.
     """
 
     refuses_unknown_keys = True
@@ -211,11 +211,11 @@ class Scope:
         return next((found for found in self.tables if (found.schema, found.table) == (schema, table)), None)
 
     def digests(self) -> dict[str, str]:
-        """Return what stands for the declaration of each shared table, by its name. Reasons count for nothing."""
+        """Return the digest of each shared table's declaration, by table name. ``why`` is ignored."""
         return {table.name: digest(write(replace(table, why=""))) for table in self.basic().shared()}
 
     def basic(self) -> Scope:
-        """Return what version 0.1 can read of it."""
+        """Return the part of the scope that version 0.1 can read."""
         return Scope(tuple(replace(table, local=()) for table in self.tables))
 
     def to_json(self) -> str:
@@ -236,7 +236,7 @@ class Scope:
 
 
 def digest(data: Any) -> str:
-    """Return 12 hex digits that stand for data of JSON's kinds."""
+    """Return a digest of JSON data, 12 hex digits."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()[:12]
 
 

@@ -1,4 +1,4 @@
-"""How shared tables look in a database, and whether what one gateway writes can be stored on the other one.
+"""The layout of shared tables, and whether the passive gateway can store the active gateway's rows.
 
 Pure: :mod:`.table_checks` reads layouts from a database. The active gateway's rows go to the passive one. So the
 passive gateway may have more than the active one, never less: it is migrated first.
@@ -16,7 +16,7 @@ from .scope import MAX_COLUMNS, digest
 
 #: Types whose values all fit into those after them.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
-#: Longest text in a layout that another gateway tells, and most constraints and values of enums of a table.
+#: Limits of a layout from the peer: text length, constraints and enum labels.
 _MAX_TEXT, _MAX_CONSTRAINTS, _MAX_LABELS = 2000, 200, 2000
 _Text = Annotated[str, printable(_MAX_TEXT)]
 
@@ -26,8 +26,8 @@ class ColumnLayout:
     """One column.
 
     :param type: as PostgreSQL writes it, with its length.
-    :param travels: the other gateway gets it.
-    :param required: it may not be empty.
+    :param travels: it is replicated.
+    :param required: it is NOT NULL.
     :param filled: the database fills it where a row comes without it.
     :param generated: it is computed.
     """
@@ -59,12 +59,12 @@ class Layout:
     labels: Annotated[tuple[tuple[_Text, _Text], ...], max_length(_MAX_LABELS), OMIT_DEFAULT] = ()
 
     def digest(self) -> str:
-        """Return what stands for all that must agree: columns that each gateway keeps for itself do not count."""
-        told = self.to_dict()
-        return digest({**told, "columns": sorted((one for one in told["columns"] if one["travels"]), key=_name)})
+        """Return a digest of everything that must agree. Local columns are ignored."""
+        data = self.to_dict()
+        return digest({**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_name)})
 
     def to_dict(self) -> Json:
-        """Return the form that is told to the other gateway, within the limits of :meth:`from_dict`."""
+        """Return the form that is sent to the peer, within the limits of :meth:`from_dict`."""
         labels = self.labels if len(self.labels) <= _MAX_LABELS else ()
         return dict(write(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS], labels=labels)))
 
@@ -74,10 +74,10 @@ class Layout:
 
 
 def one_line(text: str) -> str:
-    """Return a text as a layout has it. One that is long, or has several lines, is cut and told apart by a digest."""
+    """Return a text that fits into a layout. A long or multi-line text is cut, and gets a digest as suffix."""
     if len(text) <= _MAX_TEXT and text.isprintable():
         return text
-    return f"{''.join(each if each.isprintable() else ' ' for each in text[:200])}… {digest(text)}"
+    return f"{''.join(char if char.isprintable() else ' ' for char in text[:200])}… {digest(text)}"
 
 
 def differences(
@@ -87,7 +87,7 @@ def differences(
 
     :param active: what the active gateway publishes, by name.
     :param passive: the same tables on the passive one, as far as it has them.
-    :param active_name: what people call it.
+    :param active_name: the display name.
     """
     found: list[Finding] = []
     for name, layout in sorted(active.items()):
@@ -101,7 +101,7 @@ def differences(
 
 
 def migrate(name: str) -> str:
-    """Return the remedy where a gateway's tables are older than the other one's."""
+    """Return the remedy where a gateway's tables are older than the peer's."""
     return f"Run the firmware's migration on {name} (for example: flask db upgrade)."
 
 
@@ -111,8 +111,8 @@ class _Pair:
     def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
         self._active, self._passive = active, passive
         self._a, self._p = active_name, passive_name
-        self._sent = {one.name: one for one in active.columns if one.travels and not one.generated}
-        self._here = {one.name: one for one in passive.columns}
+        self._sent = {column.name: column for column in active.columns if column.travels and not column.generated}
+        self._here = {column.name: column for column in passive.columns}
 
     def findings(self) -> Iterator[Finding]:
         yield from self._missing()
@@ -189,7 +189,7 @@ class _Pair:
                 migrate(self._p))
 
     def _constraints(self) -> Iterator[Finding]:
-        if more := [one for one in self._passive.constraints if one not in self._active.constraints]:
+        if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
             yield Finding(
                 "schema_constraint_more",
                 f"{self._p} demands more of {self._active.name} than {self._a}: {more[0]:.120}. A row that does not "
@@ -207,8 +207,8 @@ def fits_into(narrow: str, wide: str) -> bool:
     return False
 
 
-def _shorter(one: str, other: str) -> bool:
-    return one.isdecimal() and other.isdecimal() and int(one) <= int(other)
+def _shorter(length: str, other: str) -> bool:
+    return length.isdecimal() and other.isdecimal() and int(length) <= int(other)
 
 
 def _split(type_name: str) -> tuple[str, str]:

@@ -1,4 +1,4 @@
-"""What the firmware wants to follow the role, as it states it: services, hooks, checks. It touches nothing.
+"""The firmware's declarations of services, hooks and health checks.
 
 The same on both gateways: they run the same firmware.
 """
@@ -18,15 +18,15 @@ from ..settings.values import REQUIRED, Json, read, write
 
 #: When a hook is called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
-#: The descriptor on which the process that has the app is asked to call hooks, in its environment.
+#: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
-#: Longest name, most parts of a command, longest part, most statements of a kind.
+#: Limits: name length, arguments of a command, argument length, declarations of each kind.
 NAME_MOST, PARTS_MOST, PART_MOST, STATED_MOST = 40, 100, 1000, 64
 #: A time limit is within these bounds, s.
 LIMIT_LEAST_S, LIMIT_MOST_S = 0.1, 60.0
 #: Most time between two health checks, s.
 EVERY_MOST_S = 3600.0
-#: By the kind of a guest check: what people call it, the form of its ``ask``, and the remedy for a wrong one.
+#: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.
 _GUEST_KINDS = {
     "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "State a path, for example /welcome or :8080/welcome."),
     "dhcp": ("DHCP", "", "Leave it out."),
@@ -44,7 +44,7 @@ class Service:
 
     Stated by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
 
-    :param name: what people call it.
+    :param name: the display name.
     :param runs_on: ``active`` or ``both``.
     :param when: of those on the active gateway: started ``before`` the addresses come, or ``after`` it.
     :param limit_s: one start or stop may take this long, s.
@@ -89,7 +89,7 @@ class Service:
 
 @dataclass(frozen=True)
 class Hook:
-    """Something of the host's that is called at a change of role: a command, or a callable of the app's.
+    """A command or a callable of the host that runs at a role change.
 
     :param step: one of :data:`STEPS`.
     :param order: lower ones are called first.
@@ -120,11 +120,11 @@ class Hook:
 
 @dataclass(frozen=True)
 class Check:
-    """A look at this gateway's health, now and then: a command, or a callable of the app's.
+    """A periodic health check: a command, or a callable of the app.
 
     :param every_s: from the end of one to the next, s.
     :param limit_s: it is ended after this time, s, and has failed.
-    :param moves_role: while it fails here and not on the other gateway, this one is less healthy. Both roles must
+    :param moves_role: while it fails here and not on the peer, this one is less healthy. Both roles must
         evaluate it alike.
     :param command: the program, which ends with 0 if all is well; empty for a callable.
     :param number: which callable of the app's it is.
@@ -196,7 +196,7 @@ class GuestCheck:
 
     def targets(self) -> list[tuple[str, int]]:
         """Return address and TCP port of each host that an uplink is to reach."""
-        return [(host.strip("[]"), int(port)) for host, _, port in (one.rpartition(":") for one in self.ask.split())]
+        return [(host.strip("[]"), int(port)) for host, _, port in (word.rpartition(":") for word in self.ask.split())]
 
     def _can_connect(self) -> bool:
         if self.kind != "uplink":
@@ -209,7 +209,7 @@ class GuestCheck:
 
 @dataclass(frozen=True)
 class ServicesConfig:
-    """All that the firmware states.
+    """All services, hooks and checks of the firmware.
 
     :param runner: the command that loads the app and calls its callables; empty if there are none.
     """
@@ -222,9 +222,9 @@ class ServicesConfig:
 
     def __post_init__(self) -> None:
         for what, names in (
-            ("Service", [one.name for one in self.services]),
-            ("Hook", [f"{one.name} ({one.step})" for one in self.hooks]),
-            ("Check", [one.name for one in self.checks] + [one.name for one in self.guest_checks]),
+            ("Service", [service.name for service in self.services]),
+            ("Hook", [f"{hook.name} ({hook.step})" for hook in self.hooks]),
+            ("Check", [check.name for check in self.checks] + [check.name for check in self.guest_checks]),
         ):
             if len(names) > STATED_MOST:
                 raise ConfigError(f"More than {STATED_MOST} of the kind {what} are stated.", "State fewer.")
@@ -239,7 +239,7 @@ class ServicesConfig:
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        """Return what :meth:`to_json` gave.
+        """Parse the output of :meth:`to_json`.
 
         :raises ConfigError: it is malformed.
         """
@@ -249,98 +249,102 @@ class ServicesConfig:
             raise ConfigError(f"What follows the role cannot be read: {error!r:.100}") from None
 
 
-def service_from(told: object) -> Service:
-    """Return a service as the host states it.
+def service_from(data: object) -> Service:
+    """Return a service from the host's declaration.
 
     :raises ConfigError: it cannot work; names the field.
     """
-    return _made(Service, told)
+    return _declared(Service, data)
 
 
-def hook_from(told: object) -> Hook:
-    """Return a hook that is a command, as the host states it.
+def hook_from(data: object) -> Hook:
+    """Return a hook that is a command, from the host's declaration.
 
     :raises ConfigError: it cannot work; names the field.
     """
-    if isinstance(told, Mapping) and "number" in told:
+    if isinstance(data, Mapping) and "number" in data:
         raise ConfigError("Hook: a field 'number' is not known.", "Register callables by HSMXCluster.hook().")
-    return _made(Hook, told)
+    return _declared(Hook, data)
 
 
-def stated_hook(told: object) -> Hook:
+def stated_hook(data: object) -> Hook:
     """Return a hook in the form in which the agent passes it on.
 
     :raises ConfigError: it is malformed.
     """
-    return _made(Hook, told)
+    return _declared(Hook, data)
 
 
-def check_from(told: object) -> Check:
+def check_from(data: object) -> Check:
     """Return a check in the form in which the agent passes it on.
 
     :raises ConfigError: it is malformed.
     """
-    return _made(Check, told)
+    return _declared(Check, data)
 
 
-def guest_check_from(told: object) -> GuestCheck:
-    """Return a guest check as the host states it.
+def guest_check_from(data: object) -> GuestCheck:
+    """Return a guest check from the host's declaration.
 
     :raises ConfigError: it cannot work; names the field.
     """
-    return _made(GuestCheck, told)
+    return _declared(GuestCheck, data)
 
 
-def _made(kind: type[T], told: object) -> T:
+def _declared(kind: type[T], data: object) -> T:
     word = kind.__name__
-    if not isinstance(told, Mapping):
-        raise ConfigError(f"{word}: {told!r:.60} is not a mapping.", "State its fields by name.")
+    if not isinstance(data, Mapping):
+        raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "State its fields by name.")
     known = {field.name for field in fields(kind)}
-    for name in told:
+    for name in data:
         if name not in known:
             raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
-    argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in told.items()}
-    if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in told]:
-        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
+    argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
+    if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in data]:
+        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
     try:
         return kind(**argvs)
     except TypeError:
-        raise ConfigError(f"{word} {told.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
+        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
 
 
-def _refuse(one: Any, problem: str, remedy: str) -> ConfigError:
-    return ConfigError(f"{type(one).__name__} {one.name!r:.60}: {problem}.", remedy)
+def _refuse(entry: Any, problem: str, remedy: str) -> ConfigError:
+    return ConfigError(f"{type(entry).__name__} {entry.name!r:.60}: {problem}.", remedy)
 
 
-def _name(one: Any) -> None:
-    if not isinstance(one.name, str) or not 0 < len(one.name) <= NAME_MOST or not one.name.isprintable():
-        raise _refuse(one, f"its name must be printable and have 1 to {NAME_MOST} characters", "Choose another one.")
+def _name(entry: Any) -> None:
+    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= NAME_MOST or not entry.name.isprintable():
+        raise _refuse(entry, f"its name must be printable and have 1 to {NAME_MOST} characters", "Choose another one.")
 
 
-def _one_of(one: Any, field: str, allowed: Iterable[str]) -> None:
-    if getattr(one, field) not in allowed:
-        raise _refuse(one, f"{field} must not be {getattr(one, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
+def _one_of(entry: Any, field: str, allowed: Iterable[str]) -> None:
+    if getattr(entry, field) not in allowed:
+        raise _refuse(entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
 
 
-def _limit(one: Any, field: str = "limit_s", least: float = LIMIT_LEAST_S, most: float = LIMIT_MOST_S) -> None:
-    limit = getattr(one, field)
+def _limit(entry: Any, field: str = "limit_s", least: float = LIMIT_LEAST_S, most: float = LIMIT_MOST_S) -> None:
+    limit = getattr(entry, field)
     if type(limit) not in (int, float) or not least <= limit <= most:
-        raise _refuse(one, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
+        raise _refuse(entry, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
 
 
 def _encodable(text: str) -> bool:
     try:
         return bool(os.fsencode(text) or not text)
-    except UnicodeEncodeError:  # half a character, as JSON may hold it
+    except UnicodeEncodeError:  # a lone surrogate, which JSON allows
         return False
 
 
-def _command(one: Any, field: str) -> None:
-    argv = getattr(one, field)
+def _command(entry: Any, field: str) -> None:
+    argv = getattr(entry, field)
     if not isinstance(argv, tuple) or len(argv) > PARTS_MOST:
-        raise _refuse(one, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
+        raise _refuse(entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
     for part in argv:
         if not isinstance(part, str) or len(part) > PART_MOST or "\0" in part or not _encodable(part):
-            raise _refuse(one, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
+            raise _refuse(
+                entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell."
+            )
     if argv and not argv[0].startswith("/"):
-        raise _refuse(one, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x.")
+        raise _refuse(
+            entry, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x."
+        )

@@ -1,1 +1,1 @@
-"""What the two gateways agree on: its form, and the rules that it must keep. No room of ours below it but errors."""
+"""The settings that both gateways share: model, validation, revisions and synchronisation."""

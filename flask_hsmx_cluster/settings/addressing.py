@@ -1,4 +1,4 @@
-"""What an address, a network port's name and a port's own addresses are: the words that all rules share."""
+"""Checks of addresses and port names, shared by all validation rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .values import Interface
 #: A network port as the verb ``ports`` describes it.
 Port = Mapping[str, Any]
 
-#: What Linux accepts as a port name, and what is safe to show and to pass on.
+#: Port names that Linux accepts and that are safe to display and pass on.
 PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
 ADDRESS_REMEDY = "Enter the address of a host with its prefix length, for example 192.0.2.10/24."
 NO_MEMBER = "Leave it out, or name a gateway of the cluster."
@@ -50,22 +50,20 @@ def address_fault(interface: Interface) -> str:
     return ""
 
 
-def overlap(one: Interface, other: Interface) -> bool:
+def overlap(first: Interface, other: Interface) -> bool:
     """Return whether the networks of two addresses have addresses in common."""
-    # ip addresses of both families compare as unequal but networks of two families refuse to
-    return one.version == other.version and (
-        one.network.network_address in other.network or other.network.network_address in one.network
+    # networks of different families cannot be compared
+    return first.version == other.version and (
+        first.network.network_address in other.network or other.network.network_address in first.network
     )
 
 
 class Placed:
-    """Networks, each with its port, among which overlapping ones are looked for. There may be thousands: two networks
-    are compared by numbers, which is fifty times as fast as by :func:`overlap`.
-    """
+    """An index for finding overlaps among thousands of networks: fifty times as fast as :func:`overlap`."""
 
-    def __init__(self, some: Iterable[tuple[str, Interface, str]] = ()) -> None:
+    def __init__(self, entries: Iterable[tuple[str, Interface, str]] = ()) -> None:
         self._all: dict[int, list[tuple[int, int, str, Interface, str]]] = {4: [], 6: []}
-        for port, address, whose in some:
+        for port, address, whose in entries:
             self.add(port, address, whose)
 
     def add(self, port: str, address: Interface, whose: str) -> None:
@@ -74,10 +72,10 @@ class Placed:
         self._all[address.version].append((first, last, port, address, whose))
 
     def overlapping(self, port: str, address: Interface) -> Iterator[tuple[str, Interface, str]]:
-        """Yield what lies on another port and overlaps with the network of an address, in the order of adding."""
+        """Yield the networks on other ports that overlap with an address's network, in insertion order."""
         first, last = _bounds(address)
-        for one, other, where, found, whose in self._all[address.version]:
-            if one <= last and first <= other and where != port:
+        for start, end, where, found, whose in self._all[address.version]:
+            if start <= last and first <= end and where != port:
                 yield where, found, whose
 
 

@@ -1,7 +1,7 @@
 """The cluster's settings: one immutable value that both gateways hold.
 
-What differs between the gateways is keyed by node id, never by "mine" and "yours"; the two columns of the
-page are a view of it. That is why nothing has to be swapped when settings travel.
+Per-gateway values are keyed by node id, never by "mine" and "yours". So nothing has to be swapped when the settings are
+sent to the peer.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ STALE_WAIT_S = (0, 60, 86400)
 PREFERRED_DELAY_MIN = (1, 10, 1440)
 MAX_VIRTUAL_IPS = 2
 MAX_REFERENCES = 4
-#: Longest dict form as JSON, bytes: an offer to the other gateway holds two of them.
+#: Longest dict form as JSON, bytes: an offer to the peer holds two of them.
 MAX_SIZE = 256 * 1024
 
 
@@ -42,7 +42,7 @@ class VirtualIP:
     :param address: address and prefix length.
     :param port: name of the network port on both gateways.
     :param off_subnet: the operator ticked that the address need not lie in the port's own subnet.
-    :param virtual_mac: carry the address on a macvlan with a MAC of its own, so that a fail-over
+    :param virtual_mac: carry the address on a macvlan with a MAC of its own, so that a failover
         changes no neighbour's cache (for networks whose equipment ignores or forbids announcements).
     """
 
@@ -65,7 +65,7 @@ class Link:
     """A pair of own addresses over which heartbeats go.
 
     :param kind: ``sync`` and ``backup`` are cables between the two; ``service`` is a network with clients.
-    :param ends: by node id; one entry until the other gateway has joined, then two.
+    :param ends: by node id; one entry until the peer has joined, then two.
     """
 
     kind: LinkKind
@@ -74,7 +74,7 @@ class Link:
 
 @dataclass(frozen=True)
 class Node:
-    """One gateway. ``node_id`` is 32 hex digits; ``name`` is what people call it."""
+    """One gateway. ``node_id`` is 32 hex digits; ``name`` is the display name."""
 
     node_id: Text
     name: Text
@@ -85,7 +85,7 @@ class Advanced:
     """Timing. Defaults suit a cable between two healthy machines.
 
     :param heartbeat_ms: interval of heartbeats, ms.
-    :param ping_pongs: unanswered burst probes per path before a fail-over.
+    :param ping_pongs: unanswered burst probes per path before a failover.
     :param lease_s: kernel lifetime of a shared address without renewal, whole seconds.
     :param boot_hold_s: how long a starting gateway listens before its first claim, s.
     :param announce_refresh_s: period of the slow announcement refresh, s.
@@ -137,10 +137,10 @@ class Settings:
 
     @property
     def protocol(self) -> int:
-        """The oldest protocol in which these settings can be told (see :mod:`flask_hsmx_cluster.version`)."""
+        """The oldest protocol that can carry these settings (see :mod:`flask_hsmx_cluster.version`)."""
         if self.advanced.preferred:
             return 5
-        if self.notify or any(one.advertise or one.dns for one in self.networks):
+        if self.notify or any(network.advertise or network.dns for network in self.networks):
             return 4
         if self.pppoe or self.interfaces:
             return 3
@@ -152,7 +152,7 @@ class Settings:
         return next((link for link in self.links if link.kind == kind), None)
 
     def peer_of(self, node_id: str) -> Node | None:
-        """Return the other gateway, or None while there is only one."""
+        """Return the peer, or None while there is only one."""
         return next((node for node in self.nodes if node.node_id != node_id), None)
 
 
@@ -167,7 +167,7 @@ def to_dict(settings: Settings) -> Json:
 def from_dict(data: Mapping[str, Any]) -> Settings:
     """Return settings from their dict form; anything malformed raises :class:`ChecksFailed`.
 
-    This checks form only. Whether the settings make sense is :func:`.rules.check`'s business.
+    This checks types and sizes only. :func:`.rules.check` validates the content.
     """
     try:
         return read(Settings, data)
@@ -179,7 +179,7 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
 
 
 def timing_of(advanced: Advanced) -> Timing:
-    """Return the core's intervals."""
+    """Return the decision core's intervals."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,
         burst_probes=advanced.ping_pongs,

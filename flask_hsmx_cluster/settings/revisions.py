@@ -1,4 +1,4 @@
-"""Settings revisions: how two gateways that are not always in touch come to hold the same settings.
+"""Settings revisions: how two gateways converge on the same settings, even after a disconnection.
 
 Pure logic. A gateway's :class:`Heads` are what it keeps on disk; each function returns the next heads, to be
 stored in one transaction before anything depends on them. So a crash between any two steps leaves a state from
@@ -7,7 +7,7 @@ which the next exchange goes on.
 *Two phases.* The author prepares on both gateways, applies at home, then tells the other to apply. Nobody
 applies what its author has not: a prepared revision found after a crash of the author can be dropped.
 
-*Absence.* With the other gateway absent the revision applies at home and is pending; :func:`merge` brings it
+*Absence.* With the peer absent the revision applies at home and is pending; :func:`merge` brings it
 over later. Edits of both since their last common revision are a conflict: the active gateway's stays in force on
 both, the other's is kept beside it until an operator chooses (:func:`draft` with ``overrules``).
 """
@@ -32,7 +32,7 @@ from .values import REQUIRED, Constraint, Json, Text, between, read
 
 #: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
 MOST_NUMBER = 2**31 - 1
-#: Forebears remembered. A gateway that missed more revisions than this finds a conflict, and loses nothing.
+#: Number of stored ancestors. A gateway that missed more revisions reports a conflict, and loses nothing.
 MAX_LINEAGE = 64
 
 _Digest = Annotated[str, Constraint(lambda text: len(text) in (0, 64), "a digest")]
@@ -109,14 +109,14 @@ class Revision:
 
 @dataclass(frozen=True)
 class Heads:
-    """What one gateway knows about its settings.
+    """One gateway's current revisions.
 
     :param applied: the revision in force.
-    :param lineage: digests of its forebears, newest first, at most :data:`MAX_LINEAGE`.
+    :param lineage: digests of its ancestors, newest first, at most :data:`MAX_LINEAGE`.
     :param prepared: accepted, to be applied when its author says so.
     :param conflict: the revision that contradicts the one in force; shown until an operator chooses.
-    :param peer_digest: what the other gateway confirmed to have in force; empty when unknown.
-    :param there: that revision, where it is another one than here: the other gateway can be reached by its links.
+    :param peer_digest: digest of the revision that the peer has confirmed; empty if unknown.
+    :param there: that revision, if it differs from ours. The peer is reachable over its links.
     """
 
     applied: Revision
@@ -128,17 +128,17 @@ class Heads:
 
     @property
     def pending(self) -> bool:
-        """Whether the other gateway has yet to confirm the revision in force."""
+        """Whether the peer has yet to confirm the revision in force."""
         return self.peer_digest != self.applied.digest
 
     def knows(self, digest: str) -> bool:
-        """Whether a revision is the one in force or one of its forebears."""
+        """Whether a revision is the one in force or one of its ancestors."""
         return digest == self.applied.digest or digest in self.lineage
 
 
 @dataclass(frozen=True)
 class Offer:
-    """What one gateway tells the other about its heads."""
+    """The revisions that a gateway sends to its peer."""
 
     applied: Revision
     lineage: tuple[str, ...]
@@ -155,8 +155,8 @@ class Offer:
     def from_dict(cls, data: Any, keys: Sequence[Key], known: Revision | None = None) -> Offer:
         """Return an offer from its dict form with its signatures verified; else raise :class:`RevisionRefused`.
 
-        :param known: a revision that is likely to be in it: with a thousand aliases it takes 0.1 s to read one, which
-            the heartbeats of this process feel, and most offers bring what both have.
+        :param known: a revision that need not be parsed again. Most offers contain it, and parsing a thousand aliases
+            delays this process's heartbeats.
         """
         try:
             lineage = read(tuple[_Digest, ...], data["lineage"])
@@ -174,14 +174,14 @@ class Offer:
 
 
 class OfferVerdict(Enum):
-    """What :func:`merge` found."""
+    """The outcome of :func:`merge`."""
 
     SAME = "same"
     """Both have the same revision in force."""
     ADOPTED = "adopted"
-    """The other gateway's is a later one: it is in force here now."""
+    """The peer's is a later one: it is in force here now."""
     AHEAD = "ahead"
-    """Ours is a later one: the other gateway will adopt it."""
+    """Ours is a later one: the peer will adopt it."""
     KEPT = "kept"
     """Both were edited: ours stays in force, theirs is kept beside it."""
     YIELDED = "yielded"
@@ -189,7 +189,7 @@ class OfferVerdict(Enum):
 
 
 def offer(heads: Heads) -> Offer:
-    """Return what to tell the other gateway."""
+    """Return the offer for the peer."""
     return Offer(heads.applied, heads.lineage, heads.conflict)
 
 
@@ -269,7 +269,7 @@ def abort(heads: Heads, digest: str) -> Heads:
 
 
 def drop_prepared(heads: Heads, author: str = "") -> Heads:
-    """Drop what is prepared, or only what a certain node prepared.
+    """Drop the prepared revision; with ``author``, only if that node prepared it.
 
     Safe at any time: its author applies first, so if it is in force anywhere, :func:`merge` will bring it.
     """
@@ -279,7 +279,7 @@ def drop_prepared(heads: Heads, author: str = "") -> Heads:
 
 
 def confirmed(heads: Heads, digest: str) -> Heads:
-    """Note what the other gateway has in force."""
+    """Record the peer's applied revision."""
     if heads.peer_digest == digest:
         return heads
     return replace(heads, peer_digest=digest, there=_one_of(digest, heads.there, heads.conflict))
@@ -316,7 +316,7 @@ def _one_of(digest: str, *known: Revision | None) -> Revision | None:
 def _open_conflict(heads: Heads, theirs: Offer) -> Revision | None:
     """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
 
-    One of the two may have been told of an earlier edit only. The later one descends from it, and replaces it.
+    One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
     """
     known = (heads.conflict, theirs.conflict)
     still = [revision for revision in known if revision is not None and not heads.knows(revision.digest)]
@@ -335,7 +335,7 @@ def chosen(heads: Heads, keep: str, node_id: str) -> Settings:
 
 
 def conflict_is_mine(heads: Heads, node_id: str) -> bool:
-    """Whether ``mine`` means the revision beside the one in force; of two entered on one gateway it does not."""
+    """Whether ``mine`` means the conflicting revision. False if both revisions have the same author."""
     return heads.conflict is not None and heads.conflict.author == node_id != heads.applied.author
 
 

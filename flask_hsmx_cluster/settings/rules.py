@@ -72,7 +72,7 @@ def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None
 
 
 def detection_ms(settings: Settings) -> float:
-    """Return how long it takes at most to find the other gateway dead: 1.25 intervals, then a burst 10 ms apart."""
+    """Return how long it takes at most to find the peer dead: 1.25 intervals, then a burst 10 ms apart."""
     return 1.25 * settings.advanced.heartbeat_ms + settings.advanced.ping_pongs * 10
 
 
@@ -86,13 +86,13 @@ def _check_nodes(settings: Settings) -> Iterator[Finding]:
             yield Finding(
                 "node_name", "A gateway's name has 1 to 64 characters.", "Give it a name.", f"nodes.{at}.name"
             )
-    for one, other in combinations(settings.nodes, 2):
-        if one.node_id == other.node_id:
+    for first, other in combinations(settings.nodes, 2):
+        if first.node_id == other.node_id:
             yield Finding("node_id", "Both gateways have the same id.", "Is one a clone of the other?", "nodes")
-        if one.name.strip().lower() == other.name.strip().lower():
+        if first.name.strip().lower() == other.name.strip().lower():
             yield Finding(
                 "node_name",
-                f"Both gateways are called {one.name}.",
+                f"Both gateways are called {first.name}.",
                 "Set HSMX_CLUSTER_NODE_NAME, or another host name, on one of them.",
                 "nodes.1.name",
             )
@@ -201,26 +201,26 @@ def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
 def _check_ends_together(link: Link) -> Iterator[Finding]:
     if len(link.ends) != 2:
         return
-    (_, one), (node_id, other) = link.ends.items()
+    (_, first), (node_id, other) = link.ends.items()
     name, field = _LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
-    if one.address.version != other.address.version:
+    if first.address.version != other.address.version:
         yield Finding(
             "link_family",
             f"The {name} link has an IPv4 address on one gateway and an IPv6 address on the other.",
             "Use one of the two on both.",
             field,
         )
-    elif one.address.ip == other.address.ip:
+    elif first.address.ip == other.address.ip:
         yield Finding(
             "duplicate",
-            f"Both gateways have {one.address.ip} on the {name} link.",
+            f"Both gateways have {first.address.ip} on the {name} link.",
             "Give one of them another address. " + NETWORK_SETTINGS,
             field,
         )
-    elif one.address.ip not in other.address.network or other.address.ip not in one.address.network:
+    elif first.address.ip not in other.address.network or other.address.ip not in first.address.network:
         yield Finding(
             "link_routed",
-            f"The ends of the {name} link, {one.address} and {other.address}, are in different networks.",
+            f"The ends of the {name} link, {first.address} and {other.address}, are in different networks.",
             "This works only if routers carry packets between them. On a cable, use one network for both.",
             field,
             blocking=False,
@@ -239,7 +239,7 @@ def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]
 def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list[Finding]:
     """Return what is wrong with one end of a link on a gateway that has not joined yet.
 
-    :param name: what people call the gateway.
+    :param name: the display name.
     :param kind: of link; the fields of the findings are ``ends.<kind>.port`` and ``ends.<kind>.address``.
     """
     where = f"ends.{kind}"
@@ -266,10 +266,10 @@ def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: s
 
 
 def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
-    for one, other in combinations(settings.links, 2):
-        for node_id in one.ends.keys() & other.ends.keys():
-            first, second = one.ends[node_id], other.ends[node_id]
-            names = f"The {_LINK_NAMES[one.kind]} link and the {_LINK_NAMES[other.kind]} link"
+    for link, other in combinations(settings.links, 2):
+        for node_id in link.ends.keys() & other.ends.keys():
+            first, second = link.ends[node_id], other.ends[node_id]
+            names = f"The {_LINK_NAMES[link.kind]} link and the {_LINK_NAMES[other.kind]} link"
             where = f"links.{other.kind}.{node_id}"
             if first.port == second.port:
                 yield Finding(
@@ -388,9 +388,6 @@ def _check_on_link(
                 "Enter the address of a machine that both gateways reach without a router.",
                 where,
             )
-
-
-# What of the settings is never shown again: the passwords of their parts, for all that answer or ask.
 
 
 def masked(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -25,11 +25,11 @@ from .model import Settings
 from .revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
 
 log = logging.getLogger(__name__)
-#: A change waits for the other gateway at most this long, s; building frames there takes most of it.
+#: A change waits for the peer at most this long, s; building frames there takes most of it.
 CHANGE_TIMEOUT_S = 12.0
-#: What the other gateway prepared and never applied may be overridden after this time, s.
+#: A revision that the peer prepared but never applied may be overridden after this time, s.
 PREPARED_LIFETIME_S = 30.0
-#: The two talk to each other at least this often, s, also if there is nothing to deliver.
+#: Maximum interval between synchronisations, s, even if nothing has changed.
 SYNC_EVERY_S = 30.0
 #: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
 UNDELIVERED_S = 15.0
@@ -38,8 +38,8 @@ UNDELIVERED_S = 15.0
 class SettingsSync:
     """Changes settings on both gateways, and brings them together after an absence.
 
-    :param check_data: finds out whether both databases can be reached over links that are to change, by kind of link;
-        it is told the other gateway's name, too.
+    :param check_data: checks that the databases are reachable over changed links. It takes the routes by kind of link,
+        and the peer's name.
     """
 
     def __init__(
@@ -55,9 +55,9 @@ class SettingsSync:
         self._synced_at = float("-inf")
         self._peer_differs = False
         self._refused_before = ""
-        #: Why one of the two cannot take over the other one's settings; None as far as is known.
+        #: Why a gateway cannot apply its peer's settings; None if no reason is known.
         self.unfit: ChecksFailed | None = None
-        #: Who lacks the latest settings although both were there, and why; None: nobody, or not for long.
+        #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
         exchange.handle("prepare", self._on_prepare)
@@ -109,7 +109,7 @@ class SettingsSync:
             return self._change_to(self._draft(heads, settings, overrules=heads.conflict))
 
     def pending(self, heads: Heads) -> bool:
-        """Whether the other gateway has yet to take over the settings in force here."""
+        """Whether the peer has yet to take over the settings in force here."""
         return self._cluster.has_peer(heads) and heads.pending
 
     def _draft(self, heads: Heads, settings: Settings, overrules: Revision | None = None) -> Revision:
@@ -122,7 +122,7 @@ class SettingsSync:
         cluster = self._cluster
         other = cluster.store.peer()
         if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
-            # It would not take them over: what it does not know it drops, and the signature fits no more.
+            # The peer would drop the unknown fields, and then refuse the signature.
             text = f"{other.name} has an older version that does not know all of these settings."
             raise ChecksFailed([Finding("protocol_incompatible", text, f"Update {other.name} first.")])
         ports = {cluster.node_id: cluster.hot.ports()}
@@ -131,8 +131,8 @@ class SettingsSync:
         if peer is not None:
             self._let_in(_addresses(settings, peer.node_id))
             try:
-                told = self._exchange.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
-                ports[peer.node_id] = [dict(port) for port in checks.ports_from(told["ports"])]
+                reply = self._exchange.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
+                ports[peer.node_id] = [dict(port) for port in checks.ports_from(reply["ports"])]
                 there = True
             except (PeerUnavailable, ValueError, KeyError):
                 pass  # it checks for itself when the settings reach it
@@ -143,7 +143,7 @@ class SettingsSync:
             raise ChecksFailed(findings)
 
     def _let_in(self, addresses: list[str]) -> None:
-        """Let our own packet rules know of addresses from which the other gateway is about to come."""
+        """Admit the peer's future addresses in our packet filter."""
         if self._cluster.table.wanted:
             self._cluster.table.expect(addresses)
             self._cluster.keep_table()
@@ -155,17 +155,19 @@ class SettingsSync:
         ports: Mapping[str, Sequence[Mapping[str, Any]]],
         peer: PeerFacts | None,
     ) -> Iterator[Finding]:
-        """Try what is new on the wire.
+        """Probe new ports, links and addresses.
 
         :param ports: the gateways' ports as far as they are known, by node id.
-        :param peer: the other gateway, if it answers now.
+        :param peer: the peer, if it answers now.
         """
         own = self._cluster.node_id
         yield from address_conflicts.check_new_ports(settings, present, ports)
         if peer is not None:
             former = checks.routes_between(present, own, peer.node_id)
             routes = checks.routes_between(settings, own, peer.node_id)
-            there = {str(one.ip) for each in ports.values() for port in each for one in own_addresses(port)}
+            there = {
+                str(address.ip) for of_node in ports.values() for port in of_node for address in own_addresses(port)
+            }
             # An own address that these very settings bring is not there yet, and cannot be tried.
             changed = {kind: route for kind, route in routes.items()
                        if former.get(kind) != route and {route.local, route.remote} <= there}
@@ -177,7 +179,7 @@ class SettingsSync:
         macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
-            """An address that moves from one port to another is answered by the gateway that has it still."""
+            """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
             return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac not in macs]
 
         def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
@@ -195,7 +197,7 @@ class SettingsSync:
             heads = self._without_stale(cluster.require_heads())
             cluster.store.save_heads(revisions.prepare(heads, revision))
         try:
-            reached = cluster.has_peer(heads) and self._prepare_there(revision)
+            reached = cluster.has_peer(heads) and self._prepare_on_peer(revision)
             with cluster.state_lock:
                 cluster.put_in_force(revisions.apply(cluster.require_heads(), digest))
         except BaseException:
@@ -204,11 +206,11 @@ class SettingsSync:
         cluster.store.record(
             "settings", "info", f"Settings revision {revision.number} is in force, entered on {revision.author_name}."
         )
-        delivered = (reached and self._apply_there(digest)) or not cluster.has_peer(heads)
+        delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(heads)
         return {"revision": revision.number, "delivered": delivered}
 
-    def _prepare_there(self, revision: Revision) -> bool:
-        """Prepare on the other gateway; False if it is absent."""
+    def _prepare_on_peer(self, revision: Revision) -> bool:
+        """Prepare on the peer; False if it is absent."""
         try:
             self._exchange.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
         except PeerUnavailable as error:
@@ -216,7 +218,7 @@ class SettingsSync:
             return False
         return True
 
-    def _apply_there(self, digest: str) -> bool:
+    def _apply_on_peer(self, digest: str) -> bool:
         try:
             self._exchange.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
         except ClusterError as error:
@@ -243,7 +245,7 @@ class SettingsSync:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
     def _without_stale(self, heads: Heads) -> Heads:
-        """Drop what the other gateway prepared long ago, or before this agent started."""
+        """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
         return revisions.drop_prepared(heads) if stale else heads
 
@@ -290,7 +292,7 @@ class SettingsSync:
     # -- delivering -------------------------------------------------------------------------------------------
 
     def on_peer_revision(self, revision: int, digest: str = "") -> None:
-        """Take note of what a heartbeat says about the other gateway's settings.
+        """Record the settings revision in the peer's heartbeat.
 
         :param digest: hex, may be cut short.
         """
@@ -301,7 +303,7 @@ class SettingsSync:
         self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
 
     def deliver(self) -> str:
-        """Bring the other gateway's settings and ours together; a periodic job. Returns its result in words."""
+        """Bring the peer's settings and ours together; a periodic job. Returns its result in words."""
         try:
             result = self._deliver()
         except ClusterError as error:
@@ -312,7 +314,7 @@ class SettingsSync:
         return result
 
     def _note_failure(self, error: ClusterError) -> None:
-        """Tell a gateway that is away, and gets the settings when it is back, from one that they do not reach."""
+        """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
         heads, peer, now = self._cluster.heads(), self._cluster.hot.snapshot()["peer"], boot_time_s()
         lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
         if lack is None:
@@ -325,7 +327,7 @@ class SettingsSync:
         self.undelivered = ClusterError(f"{text} {error.message}", error.remedy) if lasts else None
 
     def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
-        """Return who lacks settings, by the other gateway's last heartbeat, and how long that may last, s."""
+        """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
         mine, theirs, heard = heads.applied.number, peer["revision"], peer["role"] != "unknown"
         if theirs > mine or (heard and theirs < mine):
             name = self._cluster.config.node_name if theirs > mine else peer["name"]
@@ -392,11 +394,11 @@ class SettingsSync:
     def _check_here(self, settings: Settings) -> None:
         """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Noted once for each reason."""
         cluster = self._cluster
-        findings = [one for one in rules.check(settings, {cluster.node_id: cluster.hot.ports()}) if one.blocking]
+        findings = [item for item in rules.check(settings, {cluster.node_id: cluster.hot.ports()}) if item.blocking]
         text = findings[0].text if findings else ""
         if findings and text != self._refused_before:
             cluster.store.record(
-                "settings_refused", "warning", "New settings do not fit this gateway.", [one.text for one in findings]
+                "settings_refused", "warning", "New settings do not fit this gateway.", [item.text for item in findings]
             )
         self._refused_before = text
         if findings:
@@ -422,8 +424,8 @@ class SettingsSync:
 
 def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
     """Return networks and aliases whose address is not shared yet on their port, each with its place."""
-    known = {(one.address.ip, one.port) for one in topology.shared_of(present)}
-    return [(where, one) for where, one in entries(settings) if (one.address.ip, one.port) not in known]
+    known = {(entry.address.ip, entry.port) for entry in topology.shared_of(present)}
+    return [(where, entry) for where, entry in entries(settings) if (entry.address.ip, entry.port) not in known]
 
 
 def _addresses(settings: Settings, node_id: str) -> list[str]:
@@ -433,9 +435,6 @@ def _addresses(settings: Settings, node_id: str) -> list[str]:
 
 def _ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
-
-
-# Settings as a caller hands them in, with what it left to the agent.
 
 
 def filled(
@@ -457,12 +456,12 @@ def filled(
             if node["node_id"] == node_id:
                 node["name"] = node.get("name") or name
         for link in found["links"]:
-            link["ends"] = {own.get(one, one): end for one, end in link["ends"].items()}
+            link["ends"] = {own.get(key, key): end for key, end in link["ends"].items()}
         advanced = found.get("advanced", {})
         if preferred := advanced.get("preferred"):
             advanced["preferred"] = own.get(preferred, preferred)
-        for one in found.get("interfaces", []):
-            one["addresses"] = {own.get(node, node): each for node, each in one["addresses"].items()}
+        for entry in found.get("interfaces", []):
+            entry["addresses"] = {own.get(node, node): addresses for node, addresses in entry["addresses"].items()}
     except (KeyError, TypeError, AttributeError) as error:
         raise ChecksFailed([Finding(
             "malformed", f"The settings cannot be read: {error!r:.100}",

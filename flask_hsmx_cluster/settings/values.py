@@ -241,16 +241,6 @@ def _refuse(expected: str) -> Any:
     raise ValueError(f"expected {expected}")
 
 
-def text(value: object, most: int = 128) -> str:
-    """Return a short text that can be shown.
-
-    :raises ValueError: it is none.
-    """
-    if not isinstance(value, str) or len(value) > most or not value.isprintable():
-        raise ValueError(f"not a short text: {value!r:.60}")
-    return value
-
-
 def whole(value: object, lowest: int = -MOST, highest: int = MOST) -> int:
     """Return a whole number within its bounds.
 

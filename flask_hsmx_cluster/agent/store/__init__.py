@@ -1,1 +1,1 @@
-"""The node store: what a gateway remembers of itself, in SQLite."""
+"""The node store: a gateway's persistent local state, in SQLite."""

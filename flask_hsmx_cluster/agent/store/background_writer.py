@@ -1,7 +1,7 @@
-"""The clerk writes for the heartbeat loop: terms, events. fsync can take 100 ms, the loop must not.
+"""Writes terms and events in a background thread. An fsync can take 100 ms, too long for the heartbeat loop.
 
-An event that cannot be written is lost. What a later run of the agent decides by is written again until it is on disk:
-a full disk gets room again, and what stood there before would be a lie.
+An event that cannot be written is lost. State on which a restarted agent bases decisions is retried until it is on
+disk: a full disk may recover, and the old value would be wrong.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from .. import event_log
 log = logging.getLogger(__name__)
 #: Jobs that may wait; more are dropped (events) and counted, never waited for.
 MOST_WAITING = 1000
-#: What could not be written is tried again this often, s.
+#: Retry interval of failed writes, s.
 AGAIN_S = 5.0
 
 
 class Store(Protocol):
-    """What the loop has the clerk write: the node store."""
+    """The part of the node store that the heartbeat loop uses."""
 
     def reserve_term(self, counter: int) -> None: ...
     def reserved_term(self) -> int: ...
@@ -43,8 +43,8 @@ class StoreWriter:
     def __init__(self, ledger: Store) -> None:
         self.ledger = ledger
         self.dropped = 0
-        self.reserved = 0  #: up to here this run's terms are on disk; whichever session asked for it
-        self._told: dict[str, Callable[[], Any]] = {}
+        self.reserved = 0  #: highest term that this process has reserved on disk
+        self._callbacks: dict[str, Callable[[], Any]] = {}
         self._kept: dict[str, Callable[[], Any]] = {}
         self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MOST_WAITING)
         self._trouble = Trouble(log, "What the next agent needs can be written again")
@@ -59,30 +59,30 @@ class StoreWriter:
             self.dropped += 1
 
     def keep(self, name: str, job: Callable[[], Any]) -> None:
-        """Queue a job that is done until it succeeds, unless a later one of the same name takes its place."""
+        """Queue a job that is retried until it succeeds, or until a later job of the same name replaces it."""
         self._kept[name] = job
         self.do(lambda: self._try(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
         """Queue an event for the log that people read."""
         event_log.event(kind, severity, text, evidence)
-        if kind in self._told:
-            self.do(self._told[kind])  # before a disk is waited for
+        if kind in self._callbacks:
+            self.do(self._callbacks[kind])  # first, because the disk may be slow
         self.do(lambda: self.ledger.store_event(kind, severity, text, list(evidence)))
 
     def when(self, kind: str, call: Callable[[], Any]) -> None:
-        """Have somebody told, on the clerk's thread, of each event of a kind that the loop records."""
-        self._told[kind] = call
+        """Register a callback for one kind of event. It runs in the writer's thread."""
+        self._callbacks[kind] = call
 
     def close(self, timeout_s: float = 2.0) -> None:
-        """Finish what waits, try once more what could not be written, then stop."""
+        """Finish the queued jobs, retry failed writes once, then stop."""
         self._jobs.put(None)
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
         again_at, going_on = boot_time_s() + AGAIN_S, True
         while going_on:
-            if boot_time_s() >= again_at:  # not only where nothing else comes: on a full disk there are many events
+            if boot_time_s() >= again_at:  # also while busy: a full disk causes many events
                 self._try_all()
                 again_at = boot_time_s() + AGAIN_S
             try:
@@ -99,7 +99,7 @@ class StoreWriter:
     def _try(self, name: str) -> None:
         job = self._kept.pop(name, None)
         if job is not None and not self._write(job):
-            self._kept.setdefault(name, job)  # a later one has come meanwhile, or this one waits
+            self._kept.setdefault(name, job)  # unless a later job has replaced it
 
     def _write(self, job: Callable[[], Any]) -> bool:
         try:

@@ -21,7 +21,7 @@ from .sqlite import StoreFile, damaged
 Row = TypeVar("Row", bound=m.Base)
 #: Text columns that hold a list, one item per line.
 _LINE_COLUMNS = {"recipients", "names"}
-#: A counter that has come this far begins anew with the next cluster.
+#: A term counter above this is reset for the next cluster.
 MANY_TERMS = MOST_TERM // 2
 
 
@@ -83,10 +83,10 @@ def revision_from_row(row: m.SettingsRevision) -> Revision:
 
 
 class GuideStore(StoreFile):
-    """The part of the node store that remembers the renewal begun last."""
+    """The part of the node store that holds the latest renewal."""
 
     def guide(self) -> Guide | None:
-        """Return it, or None if there has been none in this cluster."""
+        """Return the latest renewal, or None if this cluster has had none."""
         with self._session() as session:
             row = session.get(m.Guide, 1)
             if row is None:
@@ -98,7 +98,7 @@ class GuideStore(StoreFile):
                 raise damaged(self.path, "a renewal cannot be read") from None
 
     def set_guide(self, guide: Guide) -> None:
-        """Store it in the place of the former one."""
+        """Replace the stored renewal."""
         with self._session() as session:
             session.execute(delete(m.Guide))
             data = write(guide)
@@ -127,8 +127,7 @@ class TermStore(GuideStore):
 
     @staticmethod
     def renew_terms(session: Session) -> None:
-        """With the cluster its terms end. Only counters that are nearly used up begin anew: the next cluster may be
-        the same one, in which they only grow."""
+        """Reset the counter only if it is nearly exhausted: the gateway may rejoin, and terms must never decrease."""
         row = session.get(m.ReservedTerm, 1)
         if row is not None and row.counter > MANY_TERMS:
             row.counter = 0

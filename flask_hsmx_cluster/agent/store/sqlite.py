@@ -1,6 +1,6 @@
 """The file of the node store: a small SQLite database with full fsync, one connection and one lock.
 
-What cannot be read is never guessed at: opening fails with an error that says what to do.
+Unreadable content is never guessed: opening fails with an error and a remedy.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ...errors import ClusterError
 _STORAGE: dict[type, tuple[str, ...]] = {
     bool: ("integer",), int: ("integer",), float: ("real", "integer"), str: ("text",), bytes: ("blob",),
 }  # fmt: skip
-BEGIN_ANEW = (
+REPAIR_REMEDY = (
     "Run `flask cluster agent repair` here: the file is kept aside, and this gateway begins anew. Then choose "
     "Replace on the other gateway, and join here with the pairing code that it shows."
 )
@@ -39,11 +39,11 @@ class StoreError(ClusterError):
 
 
 class StoreDamaged(StoreError):
-    """What is in the node store cannot be read, or makes no sense. A gateway can begin anew without it."""
+    """The node store's content is unreadable or invalid. The gateway can start over with an empty store."""
 
 
 class StoreFile:
-    """Opened, of the present schema, and sound.
+    """An open database that has the current schema and has passed its consistency check.
 
     :param path: the database file; it is created readable for its owner only.
     :raises StoreError: it is damaged, of a later schema, or cannot be opened.
@@ -66,7 +66,7 @@ class StoreFile:
             self._engine.dispose()
 
     def _create_file(self) -> None:
-        if self.path.is_file() and self.path.stat().st_size == 0:  # never so once it has been made
+        if self.path.is_file() and self.path.stat().st_size == 0:  # an initialised store is never empty
             raise damaged(self.path, "it is empty")
         try:
             self.path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
@@ -91,7 +91,7 @@ class StoreFile:
                 raise StoreDamaged(
                     f"The node store {self.path} was written by a later version of the extension. "
                     "This gateway stays out of the cluster.",
-                    f"Install that version again, or begin anew with this one. {BEGIN_ANEW}",
+                    f"Install that version again, or begin anew with this one. {REPAIR_REMEDY}",
                 )
             if found < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
                 raise damaged(self.path, "its consistency check failed")
@@ -102,7 +102,7 @@ class StoreFile:
                     f"The file {self.path} is no node store: another program's tables are in it.",
                     "Move it away, or correct HSMX_CLUSTER_STATE_DIR.",
                 )
-            connection.exec_driver_sql("BEGIN IMMEDIATE")  # by itself each of these would be a transaction
+            connection.exec_driver_sql("BEGIN IMMEDIATE")  # otherwise each statement would be a transaction
             for version in range(found or m.SCHEMA_VERSION, m.SCHEMA_VERSION):
                 for statement in m.UPGRADES.get(version, ()):
                     connection.exec_driver_sql(statement)
@@ -110,9 +110,9 @@ class StoreFile:
             connection.exec_driver_sql(f"PRAGMA user_version = {m.SCHEMA_VERSION}")
 
     def demand_types(self) -> None:
-        """Look at the type of every value: SQLite takes any into any column.
+        """Check the type of every value, because SQLite does not enforce column types.
 
-        :raises StoreDamaged: one cannot be what it should be.
+        :raises StoreDamaged: a value has the wrong type.
         """
         with self._session() as session:
             for table in m.Base.metadata.sorted_tables:
@@ -125,7 +125,7 @@ class StoreFile:
         try:
             yield
         except OperationalError as error:
-            code = getattr(error.orig, "sqlite_errorcode", sqlite3.SQLITE_ERROR)  # none: text that is no text
+            code = getattr(error.orig, "sqlite_errorcode", sqlite3.SQLITE_ERROR)  # no code: invalid UTF-8
             if code == sqlite3.SQLITE_ERROR:  # a table or column is missing; disk and locks have codes of their own
                 raise damaged(self.path, str(error.orig)) from None
             raise StoreError(
@@ -134,7 +134,7 @@ class StoreFile:
             ) from None
         except DatabaseError as error:
             raise damaged(self.path, str(error.orig)) from None
-        except UnicodeDecodeError:  # damaged text, be it in SQLite's own message about it
+        except UnicodeDecodeError:  # damaged text, possibly quoted in SQLite's error message
             raise damaged(self.path, "text in it cannot be read") from None
 
     @contextmanager
@@ -152,7 +152,7 @@ def _engine(path: Path) -> Engine:
 
     @event.listens_for(engine, "connect")
     def _configure(connection: Any, _record: object) -> None:
-        # exclusive: nobody else opens it, and no file of shared memory has to find room on a full disk
+        # exclusive: nobody else opens it, and no file of shared memory has to find space on a full disk
         # secure_delete: keys of a cluster that was left must not linger in free pages
         for pragma in (
             "locking_mode = EXCLUSIVE",
@@ -167,12 +167,12 @@ def _engine(path: Path) -> Engine:
 
 
 def _storage(column: Column[Any]) -> tuple[str, ...]:
-    """Return as what SQLite may have stored a column's values."""
+    """Return the SQLite storage classes that are valid for a column."""
     return (*_STORAGE[column.type.python_type], *(["null"] if column.nullable else []))
 
 
 def damaged(path: Path, why: str) -> StoreDamaged:
     """Return the error that says what to do with a store that cannot be read."""
     return StoreDamaged(
-        f"The node store {path} is damaged ({why}). This gateway stays out of the cluster.", BEGIN_ANEW
+        f"The node store {path} is damaged ({why}). This gateway stays out of the cluster.", REPAIR_REMEDY
     )

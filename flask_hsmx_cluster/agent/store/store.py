@@ -1,6 +1,6 @@
-"""The node store: what this gateway remembers of itself and its cluster. It is its own, and never replicated.
+"""The node store: this gateway's persistent state. It is never replicated.
 
-Any thread may call any method but the hot loop's: an fsync can take 100 ms.
+Thread-safe. The heartbeat loop must not call it: an fsync can take 100 ms.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 FILE_NAME = "node.sqlite"
-#: Revisions kept for the record beside those in use.
+#: Old revisions that are kept in addition to those in use.
 MAX_REVISIONS = 50
 MAX_MACS = 64
 MAX_RETIRED_KEYS = 8
 MAX_EVIDENCE = 20
 MAX_TEXT = 500
 
-#: What is forgotten with the cluster, in the order that foreign keys ask for.
+#: Tables that are cleared on leaving the cluster, in foreign-key order.
 _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
     m.ClusterKey,
     m.RetiredKey,
@@ -62,7 +62,7 @@ _CLUSTER_TABLES: tuple[type[m.Base], ...] = (
 
 @dataclass(frozen=True)
 class PeerFacts:
-    """What the other gateway last told about itself."""
+    """The peer's latest report about itself."""
 
     refuses_unknown_keys = True
 
@@ -76,7 +76,7 @@ class PeerFacts:
 
 @dataclass(frozen=True)
 class PairingState:
-    """The one-time code that lives at present.
+    """The current one-time pairing code.
 
     :param code_hash: derived from the code; the code itself is never stored.
     :param expires_at_s: on the boot-time clock, s.
@@ -104,7 +104,7 @@ def machine_id(state_dir: Path) -> str:
 
 
 class NodeStore(TermStore):
-    """This gateway's own memory.
+    """Identity, keys, settings revisions and events of this gateway.
 
     :param path: the database file.
     :param node_name: recorded with events.
@@ -115,7 +115,7 @@ class NodeStore(TermStore):
         self.node_name = node_name
         self._stored_peer: PeerFacts | None = None
         self._remembered: Json = {}
-        self.recorded = 0  # events since the start: whoever waits for new ones need not read the disk
+        self.recorded = 0  # events since the start, so that pollers need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
         super().__init__(path)
 
@@ -126,7 +126,7 @@ class NodeStore(TermStore):
 
     @contextmanager
     def _membership_session(self) -> Iterator[Session]:
-        """The same for what changes node id, keys or settings: what is remembered of them is read anew."""
+        """Open a transaction that changes node id, keys or settings, and clear the cache afterwards."""
         with self._lock:
             try:
                 with self._session() as session:
@@ -135,7 +135,7 @@ class NodeStore(TermStore):
                 self._remembered.clear()
 
     def _remember(self, name: str, read: Callable[[Session], T]) -> T:
-        """Return what was read before, or read it. Every page and every job asks for these; nobody else writes."""
+        """Return a cached value, or read it. Every page and job needs these, and no other process writes them."""
         with self._lock:
             if name not in self._remembered:
                 with self._session() as session:
@@ -146,7 +146,7 @@ class NodeStore(TermStore):
     def demand_sound(self) -> None:
         """Read everything on which a membership depends.
 
-        :raises StoreError: something of it cannot be read, or makes no sense.
+        :raises StoreError: a part is unreadable or invalid.
         """
         self.demand_types()
         with self._session() as session:
@@ -156,7 +156,7 @@ class NodeStore(TermStore):
              self.guide(), self.reserved_term(), self.standing(), self.joining(), self.maintenance_until(),
              self.peer_macs())  # fmt: skip
         if (heads := self.heads()) is not None:
-            try:  # a key that has changed in one bit would make the other gateway a stranger
+            try:  # with a corrupt key, the peer's messages would be refused
                 heads.applied.verify(self.keys())
             except RevisionRefused:
                 raise damaged(self.path, "the cluster's key does not fit its settings") from None
@@ -164,7 +164,7 @@ class NodeStore(TermStore):
     # -- identity ---------------------------------------------------------------------------------------------
 
     def identify(self, machine: str, macs: Mapping[str, str]) -> bool:
-        """Return whether this is the machine on which the store was written; a new store takes it on.
+        """Return whether the store was written on this machine. A new store is bound to this machine.
 
         False means a cloned or moved disk: another machine id, or not one of the known cards is present any more, or
         yet. No card present at all (drivers not loaded yet) is no mismatch.
@@ -205,8 +205,8 @@ class NodeStore(TermStore):
         NodeStore._remember_macs(session, macs, MAX_MACS)
 
     @staticmethod
-    def _remember_macs(session: Session, macs: Mapping[str, str], room: int) -> None:
-        for port, mac in list(macs.items())[: max(room, 0)]:
+    def _remember_macs(session: Session, macs: Mapping[str, str], limit: int) -> None:
+        for port, mac in list(macs.items())[: max(limit, 0)]:
             session.merge(m.IdentityMac(mac=mac.lower(), port=port[:32]))
 
     @property
@@ -244,9 +244,7 @@ class NodeStore(TermStore):
         return tuple(Key(row.key_id, row.secret) for row in rows)
 
     def retire_own_keys(self) -> None:
-        """Note that the cluster goes on with other keys than this gateway's. Where that cannot be written, it holds all
-        the same until the next change.
-        """
+        """Record that this gateway was replaced. If the write fails, the cache keeps that until the next change."""
         with self._lock:
             retired = (*self.keys(), *self.retired_keys())
             try:
@@ -347,7 +345,7 @@ class NodeStore(TermStore):
         self, revision: Revision, keys: Sequence[Key], retired: Sequence[Key], peer: PeerFacts, address: str,
         http_port: int,
     ) -> None:
-        """Store what was agreed, before the other gateway is told to go ahead."""
+        """Store the agreed join, before the commit is sent to the peer."""
         self.forget_cluster()
         with self._membership_session() as session:
             session.add(revision_row(revision))
@@ -365,7 +363,7 @@ class NodeStore(TermStore):
             session.execute(delete(m.Joining))
 
     def peer(self) -> PeerFacts | None:
-        """Return what the other gateway last told about itself."""
+        """Return the peer's latest report about itself."""
         return self._remember("peer", self._read_peer)
 
     def _read_peer(self, session: Session) -> PeerFacts | None:
@@ -375,7 +373,7 @@ class NodeStore(TermStore):
         return PeerFacts(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
 
     def set_peer(self, peer: PeerFacts | None) -> None:
-        """Store what the other gateway tells about itself. Nothing is written if nothing is new."""
+        """Store the peer's facts if they have changed."""
         with self._session() as session:
             self._remembered.pop("peer", None)
             if self._read_peer(session) == peer:
@@ -385,9 +383,7 @@ class NodeStore(TermStore):
                 session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerFacts) -> None:
-        """The same for what rides along with each request: where it cannot be written, it holds all the same, and is
-        written with a later one.
-        """
+        """Store the facts that come with each request. If the write fails, cache them and retry with the next one."""
         with self._lock:
             if self._remembered.get("peer") == peer == self._stored_peer:
                 return  # else each request would cost a write to the disk
@@ -400,7 +396,7 @@ class NodeStore(TermStore):
                 self._remembered["peer"] = peer
 
     def peer_macs(self) -> dict[str, str]:
-        """Return the MACs of the other gateway's virtual-IP ports, by port name."""
+        """Return the MACs of the peer's virtual-IP ports, by port name."""
         with self._session() as session:
             macs = {row.port: row.mac for row in session.scalars(select(m.PeerMac))}
         if not all(re.fullmatch("[0-9a-f]{2}(:[0-9a-f]{2}){5}", mac, re.ASCII) for mac in macs.values()):
@@ -408,7 +404,7 @@ class NodeStore(TermStore):
         return macs
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
-        """Store the MACs that the other gateway signed: after a restart an ARP answer can still be told as its own."""
+        """Store the MACs that the peer signed, so that its ARP replies are recognised after a restart."""
         with self._session() as session:
             session.execute(delete(m.PeerMac))
             session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
@@ -431,7 +427,7 @@ class NodeStore(TermStore):
         return revision
 
     def _there(self, session: Session, head: m.RevisionHead) -> Revision | None:
-        """Return what the other gateway has in force, where it is known and not the same as here."""
+        """Return the peer's applied revision, if it is known and differs from ours."""
         if head.peer_digest == head.applied or session.get(m.SettingsRevision, head.peer_digest) is None:
             return None
         return self._revision(session, head.peer_digest)
@@ -450,7 +446,7 @@ class NodeStore(TermStore):
     # -- pairing ----------------------------------------------------------------------------------------------
 
     def pairing(self) -> PairingState | None:
-        """Return the living pairing code. One of an earlier boot is dead: its time cannot be told."""
+        """Return the current pairing code. A code from an earlier boot is invalid, because its age is unknown."""
         with self._session() as session:
             row = session.get(m.Pairing, 1)
             if row is None or row.boot_id != machine_boot_id():
@@ -467,13 +463,13 @@ class NodeStore(TermStore):
     # -- the data's standing ----------------------------------------------------------------------------------
 
     def standing(self) -> DataFreshness:
-        """Return what was last known of this gateway's data beside the other one's."""
+        """Return how fresh this gateway's data was, compared with the peer's."""
         with self._session() as session:
             row = session.get(m.DataStanding, 1)
             return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
 
     def remember_standing(self, standing: DataFreshness) -> None:
-        """Store what is known of this gateway's data beside the other one's."""
+        """Store how fresh this gateway's data is, compared with the peer's."""
         with self._session() as session:
             session.merge(m.DataStanding(id=1, **vars(standing)))
 
@@ -500,7 +496,7 @@ class NodeStore(TermStore):
     def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str]) -> None:
         """Store an event; the oldest beyond :data:`~flask_hsmx_cluster.models.MAX_EVENTS` are forgotten.
 
-        One that cannot be written, as on a full disk, is in the agent's log only: it stops nothing.
+        A failed write, as on a full disk, raises nothing. The event is then only in the agent's log.
         """
         row = m.Event(at=wall_time(), kind=kind[:64], severity=severity[:16], text=text[:MAX_TEXT], node=self.node_name)
         row.evidence = [
