@@ -6,7 +6,7 @@ Findings become alarms: a blocking one is critical.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -27,11 +27,11 @@ from .table_schema import differences
 from .task import BackgroundTask
 from .write_fence import unguarded
 
-#: Of what may be kept for an absent gateway, this much has been used when the alarm is raised, and raised again.
+#: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
 WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
-#: The disk of the database is nearly full with less, bytes and parts of it.
+#: Minimum free space on the database's disk, in bytes and as a fraction.
 DISK_LEAST, DISK_PART = 512 * 1024 * 1024, 0.05
-#: More are not told: where many tables lack the same, a few say it.
+#: Findings per report. If many tables have the same problem, a few examples suffice.
 MOST_FINDINGS = 60
 #: So much of the server's log is searched for the reason of a worker's end, bytes.
 LOG_READ = 64 * 1024
@@ -45,11 +45,10 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Gateway:
-    """What is looked at.
+    """The gateway to check.
 
-    :param declared: the scope as the host declares it; ``scope``: what of it can be shared at present.
-    :param name: what people call this gateway; ``peer_name``: the other one.
-    :param peer_id: "" while there is no other one.
+    :param declared: the scope as the host declares it; ``scope``: the part that can be shared at present.
+    :param peer_id: "" without a peer.
     """
 
     declared: Scope
@@ -61,10 +60,10 @@ class Gateway:
 
 @dataclass
 class CheckReport:
-    """What was found.
+    """The result of one run.
 
-    :param done: what was mended, in words.
-    :param renew: tables were made, or lost their guard: publications and guards must be made anew.
+    :param done: the repairs made, in words.
+    :param renew: tables are new or lost their write fence, so publications and fences must be recreated.
     """
 
     findings: list[Finding] = field(default_factory=list)
@@ -73,7 +72,7 @@ class CheckReport:
 
 
 def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> CheckReport:
-    """Look at this gateway's database, and compare it with the active one's.
+    """Check this gateway's database, and compare its schema with the active gateway's.
 
     :param peer: the active gateway's, if this one is passive and it can be reached.
     """
@@ -94,7 +93,7 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> C
     if peer is not None:
         found = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
         result.findings += found
-        if not any(one.blocking for one in found):
+        if not any(finding.blocking for finding in found):
             result.done += fetch_anew(connection, peer) or take_up(connection, peer, gateway.scope)
     result.findings = blocking_first(result.findings)  # the first of a kind becomes its alarm
     return result
@@ -104,14 +103,14 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> C
 
 
 def compare(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
-    """Return in what the shared tables of this, the passive gateway differ from the active one's.
+    """On the passive gateway: return how its shared tables differ from the active gateway's.
 
     :param peer: to the active gateway's database.
     """
     with failures("The tables of both gateways cannot be compared"):
         sent = published(peer, PUBLICATIONS, scope)
-        declared = {(each.schema, each.table): each for each in table_checks.of_scope(scope)}
-        here = [declared.get((each.schema, each.table), replace(each, columns=None)) for each in sent]
+        declared = {(table.schema, table.table): table for table in table_checks.of_scope(scope)}
+        here = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
         return differences(table_checks.layouts(peer, sent), table_checks.layouts(connection, here), peer_name, name)
 
 
@@ -127,9 +126,9 @@ def require_same(connection: Connection, peer: Connection, scope: Scope, name: s
 
 
 def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
-    """Let a rejoin fetch the tables that the active gateway has made anew under their names.
+    """Have a rejoin fetch the tables that the active gateway has recreated under the same name.
 
-    No new one is taken up meanwhile: both would copy its rows.
+    :func:`take_up` must not run meanwhile, or both would copy the rows of a new table.
 
     :return: what was done, in words.
     """
@@ -140,9 +139,9 @@ def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
 
 
 def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
-    """Follow tables that the active gateway has begun to share, too: PostgreSQL leaves out what it was not told of.
+    """Subscribe to newly shared tables, which PostgreSQL ignores until the subscription is refreshed.
 
-    What this gateway has in them of its own is kept aside, as in the first copy.
+    Their local rows are archived first, as in the initial copy.
 
     :return: what was done, in words.
     """
@@ -150,12 +149,12 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
     for stream in subscriptions.streams(connection):
         subscribed = subscriptions.subscribed(connection, stream.name)
         sent = shared_tables(peer, subscriptions.TAKES[stream.name])
-        new = [one for name, one in sent.items() if name not in subscribed]
-        if not stream.enabled or not new or not all(_shared(scope, one) for one in new):
+        new = [table for name, table in sent.items() if name not in subscribed]
+        if not stream.enabled or not new or not all(_shared(scope, table) for table in new):
             continue
         with failures("Newly shared tables cannot be taken up"):
-            for each in counterparts(connection, new).values():
-                _empty(connection, each)
+            for table in counterparts(connection, new).values():
+                _empty(connection, table)
             access.grant_apply(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
@@ -163,7 +162,7 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
                 )
             )
             subscriptions.note(connection, new)
-        done.append(f"{', '.join(each.name for each in new)}: being copied, and followed afterwards")
+        done.append(f"{', '.join(table.name for table in new)}: being copied, and followed afterwards")
     return done
 
 
@@ -196,19 +195,19 @@ def _being_copied(connection: Connection) -> Iterator[Finding]:
 
 def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
     """Yield declared columns that the host has not made (yet)."""
-    for each in declared.shared():
-        found = present.find(each.schema, each.table)
-        if found and (missing := [column for column in each.columns if column not in found.columns]):
+    for table in declared.shared():
+        found = present.find(table.schema, table.table)
+        if found and (missing := [column for column in table.columns if column not in found.columns]):
             yield Finding(
-                "column_missing", f"The table {each.name} is declared with {', '.join(missing)}, and lacks that.",
+                "column_missing", f"The table {table.name} is declared with {', '.join(missing)}, and lacks that.",
                 "Run the firmware's migration on this gateway (for example: flask db upgrade).")
 
 
-# What fills --------------------------------------------------------------------------------------------------------
+# Disk space --------------------------------------------------------------------------------------------------------
 
 
 def _kept(connection: Connection, gateway: Gateway) -> Iterator[Finding]:
-    """Is the log that is kept for the other gateway near its bound?"""
+    """Check whether the WAL retained for the peer is near its limit."""
     names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
     for status, left, most in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
         if finding := wal_finding(status, left, most, gateway.peer_name):
@@ -217,7 +216,7 @@ def _kept(connection: Connection, gateway: Gateway) -> Iterator[Finding]:
 
 
 def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Finding | None:
-    """Return what is to be said of the log that is kept for the other gateway.
+    """Return the finding about the WAL retained for the peer, if any.
 
     :param left: how much more may be written, bytes; None without a bound.
     :param most: ``max_slot_wal_keep_size``, bytes.
@@ -251,7 +250,7 @@ def _disk(connection: Connection) -> Iterator[Finding]:
 def last_failure(connection: Connection) -> str:
     """Return what PostgreSQL logged when a replication worker failed last; "" if that cannot be read.
 
-    No catalogue tells it. The log is what each of the server's processes has as its standard error, if that is a file.
+    No catalog has this information. Without a log collector, the server's standard error is read if it is a file.
     """
     file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
     size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
@@ -263,8 +262,8 @@ def last_failure(connection: Connection) -> str:
 
 def as_dict(result: CheckReport) -> dict[str, object]:
     """Return the form that travels to the agent."""
-    findings: Sequence[Finding] = result.findings
-    return {"findings": [one.as_dict() for one in findings[:MOST_FINDINGS]], "done": result.done, "renew": result.renew}
+    findings = [finding.as_dict() for finding in result.findings[:MOST_FINDINGS]]
+    return {"findings": findings, "done": result.done, "renew": result.renew}
 
 
 class Checking(BackgroundTask):

@@ -1,4 +1,4 @@
-"""The commands about the shared data: PostgreSQL itself, how the two follow, quarantine, verify."""
+"""The ``flask cluster database`` commands that prepare PostgreSQL and show the replication status."""
 
 from __future__ import annotations
 
@@ -102,11 +102,11 @@ def _status(as_json: bool) -> None:
     return print_data(data_words.describe(found))
 
 
-def print_data(said: data_words.DataWords | None) -> None:
-    if said is None:
+def print_data(summary: data_words.DataWords | None) -> None:
+    if summary is None:
         return
-    say(_("Data:") + f" {said.sign} {said.text} {said.remedy}".rstrip())
-    if said.progress:
-        say(f"  {said.progress}")
-    for label, value in said.facts:
+    say(_("Data:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())
+    if summary.progress:
+        say(f"  {summary.progress}")
+    for label, value in summary.facts:
         say(f"  {label}: {value}")

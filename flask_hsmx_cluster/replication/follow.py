@@ -25,20 +25,17 @@ from .row_sql import Rows
 from .scope import Scope
 from .task import BackgroundTask
 
-#: How long open transactions of the other gateway are waited for, s.
+#: How long open transactions of the peer are waited for, s.
 PATIENCE_S: Final = 600.0
 _COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
 _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
 log = logging.getLogger(__name__)
 
 
-# Forming with data: what the joining gateway has of its own is kept aside, then it becomes a copy of the other one.
-
-
 def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
-    """Keep aside, clear, and copy; at the end the subscriptions stream.
+    """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
 
-    :param system: identifier of the other gateway's database, to be known as the one that this is a copy of.
+    :param system: identifier of the peer's database, stored as the source of this copy.
     :raises DatabaseFailure: it was interrupted; it can be begun again.
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
@@ -48,31 +45,31 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
 
 def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     own, peer = gateways.own, gateways.peer
-    publications = [name for each in subscriptions.subscriptions(scope) for name in subscriptions.TAKES[each]]
+    publications = [name for stream in subscriptions.subscriptions(scope) for name in subscriptions.TAKES[stream]]
     tables = list(shared_tables(peer, publications, scope).values())
     ours = list(counterparts(own, tables).values())
     subscriptions.forget_subscriptions(own)
-    # They would keep all that is written by the copy; it is nobody's change.
+    # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
-    # First of all: a server that cannot reach the other one says so before anything is touched.
+    # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress.step = "keeps this gateway's own data aside"
-    _set_aside(own, tables)
-    timelines.note(own, peer)  # what the other gateway knew may be of another database
+    _archive(own, tables)
+    timelines.note(own, peer)  # the peer's record may refer to another database
     progress.step = "waits for open transactions of the other gateway"
     try:
-        for name in subscriptions.subscriptions(scope):  # what they have kept until now is in the copy
+        for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
             subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
         with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", PATIENCE_S) as seen:
             progress.step = "copies the other gateway's data"
             began = time.monotonic()
 
-            def tell(done: Amount) -> None:
+            def report(done: Amount) -> None:
                 progress.done, progress.done_bytes, progress.tables_done = done.rows, done.bytes, done.tables
                 progress.total = max(progress.total, done.rows)
                 progress.left_s = left_s(began, done.bytes, progress.total_bytes)
 
-            copy = Copy(gateways, tables, tell)
+            copy = Copy(gateways, tables, report)
             total = copy.plan()
             progress.total, progress.total_bytes, progress.tables = total.rows, total.bytes, total.tables
             _clear(gateways, ours)
@@ -97,17 +94,17 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
 
 
 def repair(own: Connection, open_own: Callable[[], Connection]) -> None:
-    """After an interrupted first copy that is not to be repeated: make what it left undone of the tables."""
+    """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
     complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
 
 
-def _set_aside(own: Connection, tables: Iterable[SharedTable]) -> None:
-    """Keep a copy of every shared table, unless an interrupted first copy has; from then on nothing here is whole."""
+def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
+    """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
     if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
         return
     with own.transaction():
-        archived_copies.begin_anew(own)  # of a cluster that it has left, perhaps
-        archived_copies.keep(own, [(each.schema, each.name) for each in tables if each.schema != SCHEMA])
+        archived_copies.rotate(own)  # an archive from a former cluster may exist
+        archived_copies.keep(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
         own.execute(_COPYING)
 
 
@@ -116,25 +113,25 @@ def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     own, left = gateways.own, list(tables)
     with contextlib.suppress(psycopg.errors.FeatureNotSupported), own.transaction():  # a local table refers to one
         own.execute("SET LOCAL session_replication_role = replica")
-        whole = sql.SQL(", ").join(each.only for each in tables if not each.rows)
+        whole = sql.SQL(", ").join(table.only for table in tables if not table.rows)
         own.execute(sql.SQL("TRUNCATE {}").format(whole))
-        left = [each for each in tables if each.rows]
-    # Those that an interrupted copy has left: without them PostgreSQL refuses to delete from a published table.
+        left = [table for table in tables if table.rows]
+    # An interrupted copy leaves invalid indexes, and PostgreSQL then refuses to delete from a published table.
     complete_indexes(own, gateways.open_own, tables)
     with own.transaction():
         own.execute("SET LOCAL session_replication_role = replica")
-        for each in left:
-            own.execute(sql.SQL("DELETE FROM {} WHERE {}").format(each.only, Rows(each).condition))
+        for table in left:
+            own.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, Rows(table).condition))
 
 
 @dataclass
 class Progress:
-    """How far it is.
+    """The progress of an initial copy or a rejoin.
 
     :param step: what is being done, in words; "" when nothing is.
-    :param copying: it is a first copy: until its end nothing here is whole.
+    :param copying: this is an initial copy, so the local data is incomplete until it ends.
     :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
-        bytes of the other gateway's tables; ``tables_done`` and ``tables``: the same in tables.
+        bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
     :param left_s: time that is left, s; None while it cannot be said.
     :param rejoined: how the last rejoin went: see :class:`.rejoin.Rejoined`.
     """
@@ -153,9 +150,9 @@ class Progress:
 
 @dataclass(frozen=True)
 class Other:
-    """Whom to follow.
+    """The peer to follow.
 
-    :param dsn: how our server reaches the other gateway's database.
+    :param dsn: how our server reaches the peer's database.
     :param here: how this process does.
     :param fork: where its data parted from ours, see :meth:`.worker.Replicator.fork`.
     :param stalled: subscriptions whose rows are to be replaced, see :mod:`.subscriptions`.
@@ -174,11 +171,11 @@ class Other:
 
 
 class Following(BackgroundTask):
-    """Runs one attempt at a time, on a thread of its own.
+    """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: to this gateway's database.
     :param scope: what is shared at present.
-    :param require_same: raises where this gateway's tables cannot take what the other one's hold.
+    :param require_same: raises where this gateway's tables cannot take what the peer's hold.
     :param follows: called when the subscriptions stream.
     """
 

@@ -1,8 +1,7 @@
-"""All rows of shared tables copied from a snapshot of the other gateway, by several pairs of connections at once.
+"""Copies all shared rows from a snapshot of the peer, over several pairs of connections.
 
-A large table is cut into ranges of its pages, so that it is copied in parallel, too. Meanwhile its indexes are not
-kept: PostgreSQL is told that they are not ready, as it does itself while it makes one concurrently, and makes them anew
-at the end. Their definitions stay where they are, so that an interruption loses none.
+A large table is split into page ranges that are copied in parallel. Its indexes are marked as not ready, as in CREATE
+INDEX CONCURRENTLY, and rebuilt at the end. Their definitions stay, so an interruption loses none.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ from .row_sql import Rows, checked_once, identifiers, unchecked
 WORKERS: Final = 4
 #: Pages of one range: 32 MB.
 RANGE_PAGES: Final = 4096
-#: Bytes that are passed on at once: PostgreSQL gives each row by itself.
+#: Write buffer, bytes: PostgreSQL delivers one row at a time.
 BLOCK: Final = 1 << 16
-#: A larger table's indexes are made anew, pages.
+#: From this size a table's indexes are rebuilt after the copy, pages.
 INDEXED_ANEW: Final = 1024
 
 _PAGES: Final = b"""
@@ -56,7 +55,7 @@ class Amount:
 
 @dataclass(frozen=True)
 class _Range:
-    """Rows of one table in some of its pages; all of them if ``pages`` is None, and to the end if its second is."""
+    """A page range of one table. ``pages`` None means the whole table; an end of None means up to the last page."""
 
     table: SharedTable
     here: SharedTable
@@ -65,7 +64,7 @@ class _Range:
 
     @property
     def binary(self) -> bool:
-        """Whether both gateways have the same types of PostgreSQL's own: these they may pass on as they are."""
+        """Whether binary COPY is safe: both gateways use the same built-in types."""
         types = [(self.table.every[name].type, self.here.every[name].type) for name in self.table.columns]
         return all(there.portable and here.portable and there.base == here.base for there, here in types)
 
@@ -73,12 +72,12 @@ class _Range:
 class Copy:
     """One copy of all rows.
 
-    :param tables: what the other gateway publishes.
-    :param tell: called from time to time with what is done.
+    :param tables: what the peer publishes.
+    :param report: receives the progress.
     """
 
-    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], tell: Callable[[Amount], None]) -> None:
-        self._gateways, self._tables, self._tell = gateways, tables, tell
+    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[Amount], None]) -> None:
+        self._gateways, self._tables, self._report = gateways, tables, report
         self._lock = threading.Lock()
         self._stopped = threading.Event()
         self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
@@ -110,19 +109,19 @@ class Copy:
                     break
             self._open[table.oid] = parts
         # The largest table's ranges are begun first, so that no worker is left alone with them at the end.
-        for each in sorted(ranges, key=lambda one: -self._open[one.table.oid]):
-            self._ranges.put(each)
+        for part in sorted(ranges, key=lambda chunk: -self._open[chunk.table.oid]):
+            self._ranges.put(part)
         return total
 
     def leave_indexes(self) -> None:
-        """Do not keep the indexes of large tables from now on.
+        """Suspend index maintenance on large tables.
 
-        Where rows or columns are this gateway's own they are kept: the host may write there meanwhile.
+        Tables with local rows or columns are exempt, because the host may write to them meanwhile.
         """
         self._gateways.own.execute(_NOT_READY.encode(), (self._large,))
 
     def run(self, snapshot: Snapshot) -> None:
-        """Copy. Each range is there as soon as it is complete."""
+        """Copy all ranges. Each is committed separately."""
         with ThreadPoolExecutor(WORKERS, "copy") as workers:
             for future in [workers.submit(self._work, snapshot) for _ in range(WORKERS)]:
                 future.result()
@@ -174,11 +173,11 @@ class Copy:
             self._done.rows += rows
             self._done.bytes += part.bytes
             self._done.tables += not self._open[part.table.oid]
-            self._tell(self._done)
+            self._report(self._done)
 
 
 def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables: Iterable[SharedTable]) -> None:
-    """Make the indexes of this gateway's tables that :meth:`Copy.leave_indexes` has left."""
+    """Rebuild the indexes that :meth:`Copy.leave_indexes` suspended."""
     left = own.execute(_LEFT.encode(), ([relation.oid for table in tables for relation in table.relations],)).fetchall()
 
     def make(index: tuple[str, str]) -> None:
@@ -193,5 +192,5 @@ def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables
 
 
 def left_s(began: float, done: int, total: int) -> float | None:
-    """Return the time that is left, s, by what the time since ``began`` (monotonic, s) has brought."""
+    """Estimate the remaining seconds from the progress since ``began`` (monotonic clock)."""
     return (time.monotonic() - began) * (total - done) / done if done else None

@@ -1,7 +1,6 @@
-"""Preflight of the data: are both databases fit to be kept as one? Like :mod:`..preflight.checks`: facts first, then
-judged.
+"""Preflight checks of both databases. As in :mod:`..preflight.checks`, facts are collected first, then evaluated.
 
-The table is in ``docs/preflight.md``. What PostgreSQL itself must fulfil is in ``docs/database.md``.
+``docs/preflight.md`` lists the checks, and ``docs/database.md`` the requirements for PostgreSQL.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ from .scope import MAX_TABLES
 from .table_schema import Layout, differences
 
 PREPARE = "Run `flask cluster database prepare` as root on it, and repeat."
-#: Room that is left besides what is copied, bytes.
+#: Disk space that must remain free after the copy, bytes.
 SPARE_BYTES = 256 * 1024 * 1024
-#: The database's port answers by then, s.
+#: Timeout of the port probe, s.
 PORT_TIMEOUT_S = 2.0
 #: Tables that are named in one finding, and tables whose layout is asked for.
 NAMED_MOST, LAYOUTS_MOST = 8, 32
@@ -40,14 +39,14 @@ _FACTS = record(
 
 @dataclass(frozen=True)
 class DatabaseFacts:
-    """What a gateway tells of its database.
+    """A gateway's report about its database.
 
     :param version: as PostgreSQL counts, for example 150012.
-    :param system: what stands for it, a number; see :func:`identified`.
-    :param tables: by shared table what stands for its declaration and for how it looks; "" where it is missing.
+    :param system: a numeric identifier; see :func:`identified`.
+    :param tables: digests of each shared table's declaration and layout; "" if it is missing.
     :param shared_bytes: size of the shared tables.
-    :param free_bytes: what is free on its disk; None if that is not known.
-    :param findings: what keeps it from being half of two gateways' database.
+    :param free_bytes: free disk space; None if that is not known.
+    :param findings: obstacles to replication.
     """
 
     port: int
@@ -78,7 +77,7 @@ def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | Non
     """Return facts that name the gateway instead of its server.
 
     Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
-    if both gateways tell the same.
+    if both gateways report the same.
     """
     return None if facts is None else replace(facts, system=str(int(node_id[:16], 16)))
 
@@ -91,7 +90,7 @@ def unknown(error: ClusterError) -> DatabaseFacts:
 
 @dataclass(frozen=True)
 class GatewayData:
-    """One gateway of the two, for words.
+    """A gateway's name and database facts.
 
     :param database: None where its database is not prepared, and so not shared.
     """
@@ -100,15 +99,15 @@ class GatewayData:
     database: DatabaseFacts | None
 
 
-def check_own(side: GatewayData) -> Iterator[Finding]:
-    """Is this database as it has to be?"""
-    for finding in side.database.findings if side.database else ():
-        text, remedy = (words.replace("this gateway", side.name) for words in (finding.text, finding.remedy))
-        yield replace(finding, text=f"{side.name}: {text}", remedy=remedy)
+def check_own(gateway: GatewayData) -> Iterator[Finding]:
+    """Yield a gateway's own findings, labelled with its name."""
+    for finding in gateway.database.findings if gateway.database else ():
+        text, remedy = (words.replace("this gateway", gateway.name) for words in (finding.text, finding.remedy))
+        yield replace(finding, text=f"{gateway.name}: {text}", remedy=remedy)
 
 
 def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
-    """Can these two databases be kept as one? The joiner's will be a copy of the creator's."""
+    """Check that the joiner's database can become a replica of the creator's."""
     here, there = joiner.database, creator.database
     if here is None and there is None:
         return
@@ -121,7 +120,7 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
         )
         return
     if not here.version or not there.version:
-        return  # one does not answer: that has been told
+        return  # an unreachable database is already reported
     if here.version // 10000 != there.version // 10000:
         yield Finding(
             "database_versions_differ",
@@ -136,7 +135,7 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
 def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]) -> Iterator[Finding]:
     """Do both gateways declare the same tables to be shared, in the same way?
 
-    :param own: by table what stands for its declaration.
+    :param own: the digest of each table's declaration.
     """
     words = [
         f"only {own_name} shares {listed(own.keys() - peer.keys())}" if own.keys() - peer.keys() else "",
@@ -169,7 +168,7 @@ def check_layouts(
 
 
 def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
-    """Does the other gateway's PostgreSQL answer over each link? It lets nobody in yet, but says that it is there."""
+    """Probe the peer's PostgreSQL over each link. It answers although it accepts no login yet."""
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
             yield Finding(
@@ -189,7 +188,7 @@ def listed(names: Sequence[str] | set[str]) -> str:
 
 
 def layouts_from(data: Any) -> dict[str, Layout]:
-    """Return layouts that the other gateway told, by name.
+    """Parse the peer's table layouts, by name.
 
     :raises ValueError: they are malformed.
     """
@@ -199,7 +198,7 @@ def layouts_from(data: Any) -> dict[str, Layout]:
 
 
 def _space(name: str, here: DatabaseFacts, there: DatabaseFacts) -> Iterator[Finding]:
-    """Is there room for the copy, for the write-ahead log of copying, and for the own data that is kept aside?"""
+    """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
     needed = 2 * there.shared_bytes + here.shared_bytes + SPARE_BYTES
     if here.free_bytes is not None and here.free_bytes < needed:
         yield Finding(

@@ -1,17 +1,16 @@
-"""A gateway that comes back joins the active one again, without a full copy and without hiding anything.
+"""Resynchronises a returning gateway with the active one, without a full copy and without losing writes.
 
-Three ways, for each of its streams of changes:
+Each change stream takes one of three ways:
 
-* **resume**: nothing was written here that the active gateway lacks. It follows from the slot that was kept for it.
-* **replace**: something was (it is in quarantine by now), or the slot holds so much that applying it transaction by
-  transaction would take long, or it holds a change that cannot be applied (:mod:`.subscriptions`). The touched rows are
-  replaced from a snapshot (:mod:`.row_resync`), and the changes are followed from there.
-* **compare**: a slot that would tell what was touched is lost, or one of the two went back in time. All rows are
-  compared by digests, and those that differ are kept and replaced.
+* **resume**: there are no unreplicated local writes. Replication continues from the slot.
+* **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
+  are replaced from a snapshot (:mod:`.row_resync`), and replication continues from there.
+* **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
+  are quarantined and replaced.
 
-Each step can be repeated after a crash: the quarantine knows what it has, ``dirty_key`` holds what is still to be
-replaced, and rows and position change in one commit. A gateway that is promoted amid a rejoin keeps what is in its
-``dirty_key``: the other one finds it there when it comes back, and compares.
+Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
+rows and position change in one commit. A gateway that is promoted during a rejoin keeps its ``dirty_key``. The peer
+finds those entries when it returns, and compares.
 """
 
 from __future__ import annotations
@@ -57,8 +56,8 @@ SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE
 """
 # Only what touches rows, and the descriptions of tables: D, I, R, T, U.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
-#: In ``dirty_key``, in the place of a table of ours: all are to be compared, no position means anything. In the same
-#: place a subscription's name tells that its slot on the other gateway was made anew, and so its tables are.
+#: Marker in ``dirty_key``, in place of a table name: all positions are invalid, so compare every table. A
+#: subscription's name there means that its slot on the peer was recreated, so compare its tables.
 _EVERYTHING: Final = "*"
 _MARK: Final = """INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
 SELECT gen_random_uuid(), 'hsmx_cluster', unnest(%s::text[])"""
@@ -67,7 +66,7 @@ _LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table
 
 @dataclass(frozen=True)
 class RejoinStep:
-    """What a rejoin is doing, for the page: "this gateway ..."."""
+    """The current step, worded to follow "this gateway ..." on the page."""
 
     text: str
     stream: str = ""
@@ -92,11 +91,11 @@ class Rejoined:
 
 @dataclass(frozen=True)
 class _Branch:
-    """One stream of changes: what this gateway wrote and what the active one wrote since they parted.
+    """One change stream, with both gateways' positions at the fork.
 
     :param fork_lsn: last position of this gateway's WAL that the active one has.
     :param start_lsn: last position of the active gateway's WAL that this one has for certain. The slot there may begin
-        earlier: its position is not kept through a crash, and before it may be what came from here.
+        earlier: a crash can move it back, to changes that came from this gateway.
     """
 
     subscription: str
@@ -154,7 +153,7 @@ class _Rejoin:
         self._kept = self._replaced = 0
 
     def _start(self, subscription: str, fork: Fork) -> str:
-        """Return where the active gateway's reign began, or where this one ceased to follow it, whichever is later."""
+        """Return the later position: the start of the peer's term, or where this gateway stopped following."""
         column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
         return str(fetch_one(self._own, query, fork.own_lsn))
@@ -162,39 +161,39 @@ class _Rejoin:
     def run(self) -> Rejoined:
         begun = time.monotonic()
         subscriptions.forget_half_forgotten(self._own)
-        # What a rejoin that did not end has left: the active gateway may have been promoted amid one.
-        left_here, left_there = ({name for (name,) in each.execute(_LEFT)} for each in (self._own, self._peer))
+        # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
+        left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
         lost_here = [branch for branch in self._branches if subscriptions.lost(self._own, branch.own_slot)
                      or left_there & {branch.subscription, _EVERYTHING}]
         lost_there = [branch for branch in self._branches if subscriptions.lost(self._peer, branch.peer_slot)
                       or branch.subscription in left_here]
         back = self._went_back() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
-        remade = self._begin_anew() if back else lost_there
-        for each in lost_here:
-            self._reasons.append(f"the slot {each.own_slot} here is lost")
-        for each in lost_there:
-            self._reasons.append(f"the slot {each.peer_slot} of the active gateway is lost")
+        remade = self._reset_positions() if back else lost_there
+        for branch in lost_here:
+            self._reasons.append(f"the slot {branch.own_slot} here is lost")
+        for branch in lost_there:
+            self._reasons.append(f"the slot {branch.peer_slot} of the active gateway is lost")
         if left_there:
             self._reasons.append("the active gateway had not joined this one again yet when it took over")
         self._was_passive = self._followed()
         if not self._was_passive:
             self._quarantine([branch for branch in self._branches if branch not in unknown])
-        self._own.execute(_MARK, ([each.subscription for each in remade],))
-        for each in remade:
-            subscriptions.remake_slot(self._peer, each.peer_slot)
+        self._own.execute(_MARK, ([branch.subscription for branch in remade],))
+        for branch in remade:
+            subscriptions.remake_slot(self._peer, branch.peer_slot)
         self._subscribe()
         ways: dict[str, Way] = {}
         for branch in self._branches:
             compare = bool(left_there) or branch in unknown + remade
             ways[branch.subscription] = self._join(branch, branch in unknown, compare)
-        for connection in (self._peer, self._own):  # both have the same now, but for tables that nobody shares any more
+        for connection in (self._peer, self._own):  # all tables that are still shared are equal now
             connection.execute("DELETE FROM hsmx_cluster.dirty_key")
         self._reset_own_slots(lost_here)
         return Rejoined(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
 
     def _followed(self) -> bool:
-        """Return whether this gateway was passive to the end: then there is nothing of its own to look for.
+        """Return whether this gateway was passive to the end: then it has no unreplicated writes.
 
         A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
         """
@@ -202,9 +201,9 @@ class _Rejoin:
         return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
 
     def _never_followed(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
-        """Return those of the tables that were made so lately that they were not followed yet when the two parted.
+        """Return the tables that were too new to be replicated at the fork.
 
-        What was written into them before they were published is in no slot.
+        No slot contains the rows written to them before they were published.
         """
         unsure = subscriptions.never(self._own, self._peer, tables)
         if unsure:
@@ -212,7 +211,7 @@ class _Rejoin:
         return unsure
 
     def _went_back(self) -> bool:
-        """Look whether either gateway is older than what the other one has of it, or positions mean nothing else."""
+        """Return whether positions are invalid: a gateway went back in time, or the streams have changed."""
         ids = self._gateways
         reasons = [timelines.returned_older(self._own, branch.fork_lsn) for branch in self._branches]
         reasons += [
@@ -235,10 +234,10 @@ class _Rejoin:
             self._reasons.append("the shared tables are divided into other streams than before")
         return bool(here or there or changed)
 
-    def _begin_anew(self) -> list[_Branch]:
-        """No position means anything any more: an origin only moves on, and so does a slot. Return the slots to remake.
+    def _reset_positions(self) -> list[_Branch]:
+        """Drop all positions, because origins and slots can't move back. Return the branches that need new slots.
 
-        That everything is to be compared is remembered until it has been.
+        A marker in ``dirty_key`` persists until everything has been compared.
         """
         self._own.execute(_MARK, ([_EVERYTHING],))
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
@@ -248,13 +247,13 @@ class _Rejoin:
 
     def _quarantine(self, branches: Sequence[_Branch]) -> None:
         self._progress(RejoinStep("looks for what the other gateway never had"))
-        slots = [Slot(each.own_slot, each.publications, each.fork_lsn, self._own_lsn) for each in branches]
+        slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
         kept: Kept = keep(self._own, self._source, slots)
         self._kept += kept.rows
 
     def _subscribe(self) -> None:
-        """Make the subscriptions, disabled: their origins are to hold the positions. What is there reaches the peer."""
-        if subscriptions.streams(self._own):  # made when its address, password or certificate was another
+        """Create disabled subscriptions, whose origins will hold the positions, or update their connection string."""
+        if subscriptions.streams(self._own):  # the peer's address, password or certificate may have changed
             subscriptions.reach_by(self._own, self._gateways.conninfo)
         else:
             subscriptions.subscribe(
@@ -262,11 +261,11 @@ class _Rejoin:
             )
 
     def _join(self, branch: _Branch, keep_differences: bool, compare: bool) -> Way:
-        """Bring one stream to where it can continue, and let it."""
+        """Resynchronise one stream and enable its subscription."""
         tables = shared_tables(self._peer, branch.publications, self._scope)
         ours = set(tables) | set(shared_tables(self._own, branch.publications))
         unsure = frozenset[Name]()
-        if self._was_passive:  # nothing in them is its own
+        if self._was_passive:  # the tables contain no local writes
             subscriptions.fetch_anew(self._own, tables.values())
         else:
             unsure = self._never_followed(tables.values())
@@ -296,7 +295,7 @@ class _Rejoin:
             except psycopg.DatabaseError:
                 if needed or not stalled:
                     raise
-                way = "resume"  # the worker goes on trying, and its alarm tells the cause
+                way = "resume"  # the worker goes on trying, and its alarm reports the cause
         if way == "resume":
             subscriptions.advance_origin(self._own, branch.subscription, self._position(branch))
         subscriptions.note(self._own, tables.values())
@@ -305,7 +304,7 @@ class _Rejoin:
 
     def _stop(self, branch: _Branch) -> None:
         """End an apply worker that PostgreSQL has started by itself: only one session at a time moves the position."""
-        stream = next(each for each in subscriptions.streams(self._own) if each.name == branch.subscription)
+        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
         if not stream.enabled:
             return
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
@@ -318,7 +317,9 @@ class _Rejoin:
 
     def _position(self, branch: _Branch) -> str:
         """Return where the stream begins, or continues."""
-        origin = next(each.origin_lsn for each in subscriptions.streams(self._own) if each.name == branch.subscription)
+        origin = next(
+            stream.origin_lsn for stream in subscriptions.streams(self._own) if stream.name == branch.subscription
+        )
         return str(fetch_one(
             self._peer,
             "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
@@ -349,9 +350,7 @@ class _Rejoin:
     def _replace(
         self, branch: _Branch, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        copied = subscriptions.subscribed(
-            self._own, branch.subscription
-        )  # a new table's own worker brings all its rows
+        copied = subscriptions.subscribed(self._own, branch.subscription)  # a sync worker copies each new table
         sent = shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(RejoinStep("replaces what was changed", branch.subscription))
@@ -397,7 +396,7 @@ class _Rejoin:
             time.sleep(0.05)
 
     def _reset_own_slots(self, lost: Sequence[_Branch]) -> None:
-        """From now on our slots are fork slots: what is in them is in quarantine. Whoever tends them moves them on."""
+        """Recreate our lost slots. All are fork slots from now on: their content is quarantined and may be skipped."""
         for branch in lost:
             self._own.execute(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
@@ -408,7 +407,7 @@ class _Rejoin:
 
 @contextmanager
 def _origin_session(own: Connection, subscription: str) -> Iterator[None]:
-    """Mark what is written as coming from the active gateway, so that it is never taken for this one's own."""
+    """Mark writes with the subscription's origin, so that they are never mistaken for local writes."""
     own.execute(
         "SELECT pg_replication_origin_session_setup('pg_' || oid) FROM pg_subscription "
         "WHERE subname = %s AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())",

@@ -1,10 +1,8 @@
-"""Rows of shared tables replaced by the other gateway's, in one local transaction and in bulk.
+"""Replaces rows of shared tables with the peer's, in bulk and in one local transaction.
 
-Which keys: those that this gateway changed and the other one never had, and those that the other one has changed since
-the fork. All other rows are equal already. The new rows come from one snapshot of the other gateway, taken at a known
-position of its WAL, from where its changes are followed afterwards. That position is stored as the progress of the
-subscription's origin by the same commit that replaces the rows: so a crash leaves either the old rows and the old
-position, or the new rows and the new position.
+Only keys that either gateway changed since the fork are replaced. The new rows come from one snapshot of the peer at a
+known WAL position, where replication then continues. The commit that replaces the rows also stores that position in the
+subscription's origin, so rows and position still match after a crash.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
 
 #: Keys that are held in memory before they are written to a temporary table.
 MOST_HELD: Final = 50_000
-#: Rows that are fetched at once from the other gateway.
+#: Rows that are fetched at once from the peer.
 FETCH: Final = 10_000
 
 _DIRTY: Final = """
@@ -45,7 +43,7 @@ class _Table:
 
     A key is *known* where its row is here, or this gateway has changed it. Any other one is simply added.
 
-    :param shared: as the other gateway has it; ``here``: as this one has.
+    :param shared: as the peer has it; ``here``: as this one has.
     """
 
     number: int
@@ -87,8 +85,8 @@ class Replacement:
     """Collects keys, fetches their rows, and puts them in place; within a transaction of ``own``.
 
     :param own: connection to this gateway's database as a superuser, in a transaction.
-    :param peer: connection to the other gateway's, in a transaction of the snapshot.
-    :param tables: what the other gateway publishes.
+    :param peer: connection to the peer's, in a transaction of the snapshot.
+    :param tables: what the peer publishes.
     :raises SchemaMismatch: a table or column is missing here.
     """
 
@@ -107,7 +105,7 @@ class Replacement:
     def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
         """Note a row to replace; None, or a table without key: all rows of the table.
 
-        :param ours: this gateway changed it, not the other one.
+        :param ours: this gateway changed it, not the peer.
         """
         table = self._tables[name]
         if key is None or not table.shared.key:
@@ -121,7 +119,7 @@ class Replacement:
             self._flush()
 
     def add_dirty(self) -> None:
-        """Note what a quarantine has left to replace."""
+        """Add the keys of quarantined changes from ``dirty_key``."""
         for schema, name, whole in self._own.execute(_DIRTY_TABLES).fetchall():
             table = self._tables.get((schema, name))
             if table is None:
@@ -170,7 +168,7 @@ class Replacement:
             self._run("ANALYZE {new}", table)
 
     def _sort_keys(self, table: _Table) -> None:
-        """Tell apart whose rows are here; in their order, so that neighbours are looked up and added together."""
+        """Separate known keys from new ones. They are sorted, so that neighbouring rows are handled together."""
         with self._index_first():
             self._run("CREATE TEMP TABLE {keys} ON COMMIT DROP AS SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
                       "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
@@ -182,7 +180,7 @@ class Replacement:
 
     @contextmanager
     def _index_first(self) -> Iterator[None]:
-        """A few keys of a large table: its index is the way, whatever the planner makes of a new temporary table."""
+        """Force index lookups: the planner misjudges joins of a new temporary table with a large one."""
         for name in ("enable_hashjoin", "enable_mergejoin"):
             self._own.execute(f"SET LOCAL {name} = off".encode())
         yield
@@ -190,10 +188,10 @@ class Replacement:
             self._own.execute(f"SET LOCAL {name} = on".encode())
 
     def keep_bases(self) -> None:
-        """Note in the quarantine what its changes were based on, now that the other gateway's rows are at hand.
+        """Store the base of each quarantined change, using the rows fetched from the peer.
 
-        Where only this gateway changed a row, the other one's row is what it was at the fork. Where both did, nobody
-        has that value any more, and the quarantined change will be shown as a conflict.
+        If only this gateway changed a row, the peer's row is the value at the fork. If both did, that value is lost,
+        and the change will be shown as a conflict.
         """
         # PostgreSQL has no statistics of a quarantine that was just written, and would take it for empty.
         self._own.execute("SET LOCAL enable_nestloop = off")
@@ -218,9 +216,9 @@ class Replacement:
         self._own.execute("SET LOCAL enable_nestloop = on")
 
     def keep_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
-        """Put the rows that are about to be overwritten into quarantine, where no slot tells what happened to them.
+        """Quarantine the rows that are about to be overwritten, when no slot has their history.
 
-        What a quarantine by slot has kept already is not kept again.
+        Rows that were already quarantined from a slot are skipped.
 
         :param only: of these tables; None: of all.
         """
@@ -324,7 +322,7 @@ class Replacement:
         self._count = 0
 
     def _fetch_keys(self, table: _Table, *, known: bool) -> int:
-        """Get the rows of a table by their keys, some thousands at once, without a look at each key here.
+        """Fetch rows by key in large batches, without parsing the keys in Python.
 
         :param known: those whose rows are to be replaced; else those that are added, straight to the table itself.
         :return: how many there are.
@@ -334,7 +332,7 @@ class Replacement:
         query = table.statement(
             "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
             "AS k GROUP BY part", size=sql.Literal(FETCH), known=sql.Literal(known),
-            arrays=listed(sql.SQL("array_agg({})::text").format(text(each)) for each in rows.key("k")),
+            arrays=listed(sql.SQL("array_agg({})::text").format(text(column)) for column in rows.key("k")),
         )  # fmt: skip
         with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
             cursor.itersize = 1
@@ -345,7 +343,7 @@ class Replacement:
         return count
 
     def _copy(self, query: sql.Composed, into: sql.Composed) -> int:
-        """Copy the result of a query on the other gateway to a table here; return how many rows."""
+        """Copy the result of a query on the peer to a table here; return how many rows."""
         with self._peer.cursor() as there, self._own.cursor() as here:
             with (
                 there.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source,

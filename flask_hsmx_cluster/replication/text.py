@@ -1,4 +1,4 @@
-"""What is said of the data, for the page and for the CLI alike. Like :mod:`..text.status` it decides nothing."""
+"""The replication status in words, for pages and the command line."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import Any, Literal
 from ..text import status as words
 from ..translate import gettext as _
 
-#: An active gateway's database is made writable meanwhile; only later it is said that it is not, s.
+#: Grace period after a takeover before a read-only database is reported, s.
 WRITABLE_WITHIN_S = 5.0
 
-#: By kind of news the sign beside the text, so that colour is never the only one.
+#: A symbol for each kind of status, so that colour is never the only cue.
 SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i"}
 
 
@@ -23,8 +23,8 @@ class DataWords:
     :param remedy: what to do, or what it means; may be empty.
     :param done: of ``total`` rows while the data is copied, else None.
     :param total: 0 while it is not known.
-    :param facts: labels and values of what is known besides.
-    :param more: what else is known of how far the copy is: tables, bytes, time.
+    :param facts: further details, as label and value.
+    :param more: further progress figures: tables, bytes, time.
     """
 
     kind: Literal["ok", "warn", "bad", "info"]
@@ -49,7 +49,7 @@ class DataWords:
 
 
 def describe(status: dict[str, Any]) -> DataWords | None:
-    """Return what to say of the data; None where it is not shared, or there is no cluster."""
+    """Describe the replication status; None without a cluster or a shared database."""
     data = status["data"]
     if data is None or status["cluster"] is None:
         return None
@@ -70,7 +70,7 @@ def describe(status: dict[str, Any]) -> DataWords | None:
 
 
 def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
-    """Return what to say of a gateway that serves, or waits to, although the other one's data may be newer."""
+    """Describe a gateway that serves, or waits to, although the peer's data may be newer."""
     facts = _facts(data, peer)
     known = stale["in_step_at"]
     since = _("as of %(at)s UTC", at=known[:16].replace("T", " ")) if known else _("of which time is not known")
@@ -116,7 +116,7 @@ def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWord
 
 
 def _slowed(follower: dict[str, Any], peer: str) -> str:
-    """Return a sentence, with a space before it, where writes are slowed; else nothing."""
+    """Return a sentence with a leading space if writes are throttled, else ""."""
     if not follower.get("brake_ms"):
         return ""
     return " " + _("Writes are slowed by %(ms)s ms each so that %(peer)s catches up, %(size)s left.",
@@ -168,7 +168,7 @@ def _under_way(following: dict[str, Any], peer: str, facts: tuple[tuple[str, str
 
 
 def _how_far(following: dict[str, Any]) -> Iterator[str]:
-    """Yield what is known of a copy besides its rows."""
+    """Yield the progress of a copy in tables, bytes and time."""
     if tables := following.get("tables"):
         yield _("%(done)s of %(total)s tables", done=following["tables_done"], total=tables)
     if size := following.get("total_bytes"):

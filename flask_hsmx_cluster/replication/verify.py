@@ -4,7 +4,7 @@ Each table is walked in chunks of its key. The digest of a chunk is a sum over i
 and one row costs each server one hash of its shared columns' text. Where two chunks differ their rows are compared,
 and a row counts as different only if the active gateway had the same value before and after the passive one was read,
 and the passive one had applied everything up to the first reading. A row that is written all the time may stay
-unsettled; that is told apart.
+unsettled; that is reported separately.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from .task import BackgroundTask
 
 #: Rows of one chunk.
 CHUNK: Final = 10_000
-#: Different keys that are listed for one table; then it is left at that.
+#: The comparison of a table stops after this many differing keys.
 MOST_KEYS: Final = 1000
 #: Readings of a row that is being written, and the pause before each, s.
 ROUNDS: Final = 8
@@ -42,14 +42,14 @@ SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots W
 Digests = dict[Key, int]
 #: Keys shown of each table that differs.
 KEYS_SHOWN = 20
-#: Characters shown of each part of a key, and bytes of JSON of all keys: they travel in each look at the database.
+#: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
 KEY_CHARACTERS = 80
 KEYS_BYTES = 100_000
 
 
 @dataclass(frozen=True)
 class Range:
-    """Rows by key: those behind ``after`` up to and with ``upto``; None: from the first, to the last."""
+    """A key range from ``after`` (exclusive) to ``upto`` (inclusive). None leaves that end open."""
 
     after: Key | None = None
     upto: Key | None = None
@@ -57,7 +57,7 @@ class Range:
 
 @dataclass(frozen=True)
 class Digest:
-    """What some rows come to."""
+    """The number of rows and the sum of their hashes."""
 
     rows: int
     total: int
@@ -113,7 +113,7 @@ class VerifyResult:
 
     @property
     def equal(self) -> bool:
-        return all(each.equal for each in self.tables)
+        return all(table.equal for table in self.tables)
 
 
 def verify(
@@ -132,14 +132,14 @@ def verify(
     subscriptions = replication_subscriptions.subscriptions(scope)
     publications = [name for subscription in subscriptions for name in replication_subscriptions.TAKES[subscription]]
     slots = tuple(replication_subscriptions.slot_of(subscription, passive_id) for subscription in subscriptions)
-    with failures("The data cannot be compared"), ThreadPoolExecutor(1) as beside:
+    with failures("The data cannot be compared"), ThreadPoolExecutor(1) as executor:
         tables = list(shared_tables(active, publications, scope).values())
         ours = counterparts(passive, tables)
         expected = [_expected(active, table) for table in tables]
         results: list[TableResult] = []
         for number, table in enumerate(tables):
-            compare = _Comparison(active, passive, table, ours[table.schema, table.name], slots, beside)
-            before, after = sum(each.rows for each in results), sum(expected[number + 1 :])
+            compare = _Comparison(active, passive, table, ours[table.schema, table.name], slots, executor)
+            before, after = sum(result.rows for result in results), sum(expected[number + 1 :])
             for rows in compare.walk(chunk):
                 here = max(rows, expected[number])
                 done, whole = before + rows, before + here + after
@@ -149,16 +149,16 @@ def verify(
 
 
 class _Comparison:
-    """The comparison of one table that goes on."""
+    """The running comparison of one table."""
 
     def __init__(
         self, active: Connection, passive: Connection, table: SharedTable, here: SharedTable, slots: tuple[str, ...],
-        beside: ThreadPoolExecutor,
+        executor: ThreadPoolExecutor,
     ) -> None:
         self._active, self._passive = active, passive
         self._table, self._source, self._mirror = table, Rows(table), Rows(table, here)
         self._slots = slots
-        self._beside = beside
+        self._executor = executor
         self._rows = self._unsettled = 0
         self._differing: list[Key] = []
         self._incomplete = False
@@ -171,7 +171,7 @@ class _Comparison:
         upto: Key | None = None
         part, here = next_chunk(self._active, self._source, upto, chunk)
         while not self._incomplete:
-            there = self._beside.submit(digest, self._passive, self._mirror, part)
+            there = self._executor.submit(digest, self._passive, self._mirror, part)
             upto = part.upto
             # The active gateway reads the next chunk while the passive one reads this.
             following = next_chunk(self._active, self._source, upto, chunk) if upto is not None else None
@@ -208,7 +208,7 @@ class _Comparison:
 
     def _compare(self, part: Range) -> None:
         """Find the rows of a chunk that really differ."""
-        other = self._beside.submit(row_digests, self._passive, self._mirror, part)
+        other = self._executor.submit(row_digests, self._passive, self._mirror, part)
         here = row_digests(self._active, self._source, part)
         open_keys = differing(here, other.result())
         for number in range(ROUNDS):
@@ -225,7 +225,7 @@ class _Comparison:
         self._unsettled += len(open_keys)
 
     def _settle(self, keys: Collection[Key]) -> set[Key]:
-        """Read rows again; returns those of which nothing can be said yet."""
+        """Read rows again, and return the keys that are still undecided."""
         before = digests_of(self._active, self._source, keys)
         self._wait_for_apply()
         there = digests_of(self._passive, self._mirror, keys)
@@ -262,7 +262,7 @@ def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int)
         "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
     ).format(
         key=listed(rows.key("t")), row=_row_digest(rows), rows=rows.source, where=_in(rows, Range(after)), size=size,
-        texts=_key_texts(rows), down=listed(sql.SQL("{} DESC").format(each) for each in rows.key("t")),
+        texts=_key_texts(rows), down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
     )  # fmt: skip
     count, total, last = connection.execute(query).fetchone() or (0, 0, None)
     return Range(after, tuple(last) if count == size else None), Digest(count, int(total))
@@ -282,14 +282,14 @@ def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
 
 
 def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
-    """Return the digest of each row that is there of these."""
+    """Return the digest of each existing row with one of these keys."""
     return _digests(connection, rows, sql.SQL("JOIN {} AS k ON {}").format(
         rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))))
 
 
-def differing(one_side: Digests, other_side: Digests) -> set[Key]:
-    """Return the keys that only one side has, or whose rows differ."""
-    return {key for key, _ in one_side.items() ^ other_side.items()}
+def differing(left: Digests, right: Digests) -> set[Key]:
+    """Return the keys that only one gateway has, or whose rows differ."""
+    return {key for key, _ in left.items() ^ right.items()}
 
 
 def _digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
@@ -342,19 +342,19 @@ class Verifying(BackgroundTask):
 
 def _plain(result: VerifyResult) -> dict[str, Any]:
     tables, left = [], KEYS_BYTES
-    for one in result.tables:
-        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in one.differing[:KEYS_SHOWN]]
+    for table in result.tables:
+        keys = [[str(part)[:KEY_CHARACTERS] for part in key] for key in table.differing[:KEYS_SHOWN]]
         while keys and len(json.dumps(keys)) > left:
             keys.pop()
         left -= len(json.dumps(keys)) if keys else 0
         tables.append({
-            "table": one.table,
-            "rows": one.rows,
-            "equal": one.equal,
-            "key_columns": list(one.key_columns),
+            "table": table.table,
+            "rows": table.rows,
+            "equal": table.equal,
+            "key_columns": list(table.key_columns),
             "differing": keys,
-            "differing_rows": len(one.differing),
-            "unsettled": one.unsettled,
-            "incomplete": one.incomplete,
+            "differing_rows": len(table.differing),
+            "unsettled": table.unsettled,
+            "incomplete": table.incomplete,
         })  # fmt: skip
     return {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}

@@ -1,5 +1,4 @@
-"""The REST API of the shared data, to be read; what changes something stands in :mod:`..web.api` with all other
-verbs."""
+"""The read-only REST endpoints for shared data. Those that change something are in :mod:`..web.api`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""The replicator: the worker that talks to PostgreSQL, with one method for each verb.
-
-Each thread that uses it has a connection of its own (:mod:`.worker` says which threads there are).
-"""
+"""The replicator: the worker that talks to PostgreSQL, with one method per verb and one connection per thread."""
 
 from __future__ import annotations
 
@@ -44,19 +41,19 @@ from .sequences import Sequences
 from .subscriptions import ApplyStalls, Launcher
 from .verify import Verifying
 
-#: A demotion whose sessions do not end their transactions by then ends the sessions, s.
+#: A demotion terminates sessions whose transactions are still open after this time, s.
 DEMOTE_PATIENCE_S = 0.0
 log = logging.getLogger(__name__)
-#: The follower is looked at this often, s.
+#: Interval between reports on the follower, s.
 WATCH_EVERY_S = 0.2
-#: What was asked for longer ago than this is not done any more, s: the database stood still, the agent went on.
+#: Older requests are refused: the database was stalled, and the agent has moved on, s.
 STALE_S = 2.0
-#: ... but these always are.
+#: Verbs that are never too old.
 ALWAYS = frozenset({"demote", "forget", "configure"})
 
 
 class Replicator:
-    """One gateway's database, as its agent wants it."""
+    """Manages this gateway's database for the agent."""
 
     def __init__(self) -> None:
         self._setup: ReplicatorConfig | None = None
@@ -67,10 +64,10 @@ class Replicator:
         self._promoting = threading.Lock()
         self._promoter: Connection | None = None
         self._numbered, self._numbering = False, threading.Lock()
-        self._given_up = False  #: shared data is not written here any more, and nobody waits for a commit of it
-        self._applied: dict[str, str] = {}  #: what a passive gateway has of the other one's WAL, by subscription
-        self._pinned = ("", "")  #: where the server and where this process finds the other server's certificate
-        self._peer_dsn = self._peer_here = ""  #: how the server and how this process reaches the other database
+        self._given_up = False  #: writes are fenced, and no commit is still waiting
+        self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
+        self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
+        self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
         self._stalls, self._stalled = ApplyStalls(), False
         self._read_only: list[Finding] = []  #: why the last promotion failed
         self.watch = FollowerMonitor(self.connection, lambda: self.setup)
@@ -92,14 +89,14 @@ class Replicator:
             lambda: self._pace.keep(anew=True),
         )
         self.checking = Checking(lambda: self._open(FOLLOWING))
-        self.keeper = QuarantineView(
+        self.quarantine = QuarantineView(
             self.connection, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine")
         )
 
     # -- set-up -----------------------------------------------------------------------------------------------
 
     def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> dict[str, Any]:
-        """Take a set-up: make our schema, publications, guards, slots and the other gateway's access as it demands.
+        """Create or update our schema, publications, write fence, slots and the peer's access.
 
         :param keep_lease: this gateway may be active: a lease that is still valid is kept. Else nobody may write.
         """
@@ -107,7 +104,7 @@ class Replicator:
         self._generation += 1
         self._forget_promoter()
         connection = self.connection()
-        # A gateway whose node store was made anew is another one: the slots and positions here are of its former self.
+        # A recreated node store means a new identity. The slots and positions here belong to the old one.
         former = schema.node_id(connection), schema.peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
             self._part(connection)
@@ -122,7 +119,7 @@ class Replicator:
         for statement in mirror_trigger_sql(setup.scope):
             connection.execute(statement.encode())
         write_fence.arm(connection, setup.scope)
-        if setup.peer is None:  # whoever joins next has nothing of this one's
+        if setup.peer is None:  # the next peer shares no history with this database
             connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
         if setup.peer is not None:
             self._admit(connection, setup.peer)
@@ -137,7 +134,7 @@ class Replicator:
                 self._promoter = None
 
     def _admit(self, connection: Connection, peer: PeerDatabase) -> None:
-        """Let the other gateway's database in, and know it by its certificate."""
+        """Grant the peer access, and pin its certificate."""
         access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
         access.grant_shared(connection)
         if peer.certificate:
@@ -150,7 +147,7 @@ class Replicator:
         )
 
     def reach(self, addresses: Sequence[str]) -> dict[str, Any]:
-        """On the passive gateway: reach the other one's database by its addresses in this order from now on."""
+        """On the passive gateway: change the order in which the peer's addresses are tried."""
         peer = self.setup.peer
         if peer is None or not self._peer_dsn or set(addresses) != set(peer.addresses) or self.following.under_way():
             return {"changed": []}
@@ -160,7 +157,7 @@ class Replicator:
         return {"changed": changed}
 
     def _part(self, connection: Connection) -> None:
-        """The former other gateway is one no longer: nothing is kept for it, and it comes in no more."""
+        """Remove the former peer's subscriptions, slots and access."""
         commit_mode.set_name(connection, "")
         subscriptions.forget_subscriptions(connection)
         subscriptions.drop_all_slots(connection)
@@ -168,10 +165,7 @@ class Replicator:
         self._peer_dsn = self._peer_here = ""
 
     def stand_by(self, dsn: str, node_id: str) -> dict[str, Any]:
-        """Stay out, and keep all: nobody writes shared data, no commit waits for the other gateway, none is followed.
-
-        :param dsn: as for :meth:`forget`.
-        """
+        """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
         with connect(dsn) as connection:
             if schema.node_id(connection) == node_id:
                 promotion.demote(connection, DEMOTE_PATIENCE_S)
@@ -179,12 +173,11 @@ class Replicator:
         return {}
 
     def forget(self, dsn: str, node_id: str) -> dict[str, Any]:
-        """Leave: guards, publications, subscriptions, slots, access and our schema go; the host's data stays.
+        """Leave the cluster: remove all our database objects, keep the host's data, and archive waiting rows.
 
-        What waits in the quarantine is nowhere else: it is put aside.
-        What another machine has left here, of which this disk is a copy, stays: it may hold a quarantine.
+        Objects of another node (a cloned disk) stay, because they may hold a quarantine.
 
-        :param dsn: connection string of the agent's role; this process may never have been told a set-up.
+        :param dsn: of the agent's role; this process may never have been configured.
         """
         with connect(dsn) as found:
             if schema.node_id(found) != node_id:
@@ -208,11 +201,7 @@ class Replicator:
         return {}
 
     def facts(self, dsn: str, certificate: str) -> dict[str, Any]:
-        """Return what the other gateway must know of this one's database.
-
-        :param dsn: connection string of the agent's role.
-        :param certificate: our server's, PEM.
-        """
+        """Return the facts that the peer needs to connect. ``certificate`` is our server's, as PEM."""
         with connect(dsn) as connection:
             row = connection.execute(
                 "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int, "
@@ -222,31 +211,24 @@ class Replicator:
         return {**dict(zip(("port", "database", "version", "system"), row, strict=True)), "certificate": certificate}
 
     def survey(self, dsn: str, scope: str, listen: list[str]) -> dict[str, Any]:
-        """Return what the other gateway must know of this one's database before both are joined.
-
-        :param scope: in its JSON form; the set-up may not have been given yet.
-        :param listen: own addresses on the links.
-        """
+        """Return the preflight facts. ``scope`` is JSON; ``listen`` has our addresses on the links."""
         with connect(dsn) as connection:
             return survey(connection, Scope.from_json(scope), listen)
 
     def renew_secrets(self, dsn: str, path: str) -> dict[str, Any]:
-        """Give this gateway's server another certificate, and the agent another password.
-
-        :param path: of the credentials.
-        """
+        """Replace the server's certificate and the agent's password. ``path`` is the credentials file."""
         with connect(dsn) as connection:
             renew_secrets(connection, Path(path))
         return {}
 
     def layouts(self, dsn: str, scope: str, names: list[str]) -> dict[str, Any]:
-        """Return how some shared tables look here."""
+        """Return the layouts of the named shared tables."""
         with connect(dsn) as connection, failures("The shared tables cannot be looked at"):
             found = table_checks.declared_layouts(connection, Scope.from_json(scope))
         return {"layouts": [layout.to_dict() for name, layout in found.items() if name in names]}
 
     def check(self, passive: bool) -> dict[str, Any]:
-        """Begin to look at this gateway's database again, see :mod:`.checks`."""
+        """Start the checks of :mod:`.checks` in the background."""
         setup = self.setup
         peer_name = setup.peer.name if setup.peer else ""
         looked_at = checks.Gateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
@@ -258,16 +240,12 @@ class Replicator:
 
     @property
     def setup(self) -> ReplicatorConfig:
-        """The set-up.
-
-        :raises RequestRefused: none was given yet.
-        """
         if self._setup is None:
             raise RequestRefused("The replicator is not set up yet.", "Wait a moment.")
         return self._setup
 
     def connection(self) -> Connection:
-        """Return this thread's connection, opened anew where it was lost or the set-up has changed."""
+        """Return this thread's connection. It is reopened after a loss or a configuration change."""
         kept = self._connections
         if getattr(kept, "generation", None) != self._generation or kept.connection.closed:
             if getattr(kept, "connection", None) is not None:
@@ -292,7 +270,7 @@ class Replicator:
         if not self._peer_here:
             raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
 
-    # -- what a fail-over waits for ----------------------------------------------------------------------------
+    # -- the failover path -------------------------------------------------------------------------------------
 
     def promote(self, term: int, until_s: float) -> dict[str, Any]:
         """Make this gateway the one that writes."""
@@ -318,21 +296,19 @@ class Replicator:
                 promotion.rehearse(self._promoter, sequences)
 
     def renew(self, term: int, until_s: float) -> dict[str, Any]:
-        """Extend the right to write. Where it has been lost in a crash of the server, or was never given because the
-        server was down, this gateway is promoted now.
-        """
+        """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
         if write_fence.renew(self.connection(), term, until_s):
             promotion.rehearse_giving_up(self.connection())
             return {"renewed": True}
-        self._number()  # before anybody writes: the other gateway must know a server that was put back
+        self._number()  # before any write, so that the peer can detect a restored server
         return {"renewed": False, **self.promote(term, until_s)}
 
     def keep(self, term: int, until_s: float) -> dict[str, Any]:
-        """Extend the right to write, if this gateway has it: the agent, and this process with it, restart."""
+        """Extend an existing write lease to cover a restart of the agent and this process."""
         return {"kept": write_fence.renew(self.connection(), term, until_s)}
 
     def yield_data(self, patience_s: float, within_s: float) -> dict[str, Any]:
-        """Refuse writes, and wait until the other gateway has the last one.
+        """Refuse writes, and wait until the peer has the last one.
 
         :param patience_s: for transactions that are under way; then their sessions end.
         :param within_s: for all together.
@@ -344,7 +320,7 @@ class Replicator:
         return {"orderly": self._given_up, "confirmed": self._confirmed(until - time.monotonic())}
 
     def confirm(self, patience_s: float) -> dict[str, Any]:
-        """Wait until the other gateway has what was written until now, and tell how long that took."""
+        """Wait until the peer has all writes so far, and return how long that took."""
         began = time.monotonic()
         ok = self._confirmed(patience_s)
         took_s = time.monotonic() - began
@@ -360,7 +336,7 @@ class Replicator:
         )
 
     def demote(self) -> dict[str, Any]:
-        """Let nobody write shared data here any more."""
+        """Fence writes to shared data."""
         if self._given_up:
             commit_mode.set_name(self.connection(), "")
         else:
@@ -368,23 +344,22 @@ class Replicator:
         return {}
 
     def set_synchronous(self, on: bool) -> dict[str, Any]:
-        """Let commits wait for the other gateway, or no longer."""
-        if on:  # whoever has a write that both have confirmed has this run's number, too
+        if on:  # the peer must get this run's number before any synchronous write
             self._number()
         commit_mode.set_name(self.connection(), SUBSCRIPTION if on else "")
         return {"on": on}
 
     def _number(self) -> None:
-        """Give this run, and each life of the server in it, a number that the other gateway gets, too."""
+        """Give this run, and each server start within it, a number that is replicated to the peer."""
         with self._numbering:
             if not self._numbered or not timelines.numbered(self.connection()):
                 timelines.number(self.connection(), self.setup.node_id)
                 self._numbered = True
 
-    # -- what is done every moment -----------------------------------------------------------------------------
+    # -- periodic work ----------- -----------------------------------------------------------------------------
 
     def tend_active(self) -> dict[str, Any]:
-        """On the active gateway: complete a take-over, and tell the sequences."""
+        """On the active gateway: complete a takeover, and publish the sequence positions."""
         connection, setup = self.connection(), self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
             return {}
@@ -403,17 +378,17 @@ class Replicator:
         if fetch_one(
             connection, "SELECT current_setting('synchronous_standby_names') <> '' AND NOT hsmx_cluster.writable()"
         ):
-            self.demote()  # the server was down when it was to be: else commits here would wait for ever
+            self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None:
             self._sequences = self._sequences.now(connection)
             self._rehearse(self._sequences)
         streams = subscriptions.streams(connection)
-        # A row of this gateway's own that is in the way is not overwritten: a person decides.
+        # A conflicting local row is never overwritten: an operator decides.
         self._stalled = self._stalls.look(streams, _boot_time_s()) and not is_conflict(checks.last_failure(connection))
         for stream in streams:
             if stream.reported_lsn != promotion.NOWHERE:
                 self._applied[stream.name] = stream.reported_lsn
-        # Before this gateway follows, its slots hold what the other one may never have had: that is for quarantine.
+        # Until this gateway follows, its slots may hold unreplicated writes that must be quarantined.
         if self._follows(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
             subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
@@ -423,16 +398,13 @@ class Replicator:
         return {"streams": [stream.__dict__ for stream in streams]}
 
     def _follows(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
-        """Return whether all that is shared is followed; a rejoin that was interrupted leaves some of it."""
+        """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
         enabled = {stream.name for stream in streams if stream.enabled}
         unfinished = fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
         return enabled == set(subscriptions.subscriptions(self.setup.scope)) and not unfinished
 
     def fork(self) -> dict[str, Any]:
-        """Return what the other gateway must know to rejoin: where our data parted from its own.
-
-        :raises RequestRefused: this gateway could not be promoted yet.
-        """
+        """Return the positions at which our data diverged, for the peer's rejoin. Refused until we are promoted."""
         connection, setup = self.connection(), self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
             raise RequestRefused("The active gateway's database is not writable yet.", "It is tried again by itself.")
@@ -446,17 +418,14 @@ class Replicator:
         return dict(zip(("term", "lsn", "bulk_lsn", "own_lsn", "peer_id", "system"), row, strict=True))
 
     def follow(self, fork: dict[str, Any]) -> dict[str, Any]:
-        """On the passive gateway: begin to follow the other one, unless that is under way. It goes on by itself.
-
-        :param fork: what :meth:`fork` returned there.
-        """
+        """On the passive gateway: start following in the background. ``fork`` is the peer's :meth:`fork`."""
         setup = self.setup
         if setup.peer is None or not self._peer_dsn:
             raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
         if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused("This gateway has become the active one.")
-        self._applied = {}  # of a log that may not be the one that is followed from now on
-        due, self._stalled = self._stalled and not self.following.state()["error"], False  # that one is mended first
+        self._applied = {}  # these positions may refer to another WAL history
+        due, self._stalled = self._stalled and not self.following.state()["error"], False  # fix that error first
         stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
         other = Other(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, fork, stalled)
         return self.following.begin(other)
@@ -480,10 +449,10 @@ class Replicator:
             ).fetchone()
         assert row is not None
         keys = ("writable", "synchronous_standby", "version", "size_bytes", "directory")
-        following = self.following.state()  # first: what ends meanwhile must not look as if it were to be begun again
+        following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
         streams = subscriptions.streams(connection)
         checked = self.checking.state()
-        urgent = [one.as_dict() for one in (*self._read_only, *not_listening(connection, self.setup.listen))]
+        urgent = [finding.as_dict() for finding in (*self._read_only, *not_listening(connection, self.setup.listen))]
         return {**dict(zip(keys, row, strict=True)), "streams": [stream.__dict__ for stream in streams],
                 "follows": self._follows(connection, streams) and not self._stalled, "following": following,
                 "quarantined": quarantine_store.waiting(connection), "kept_last": quarantine_store.newest(connection),
@@ -496,50 +465,37 @@ def _boot_time_s() -> float:
 
 
 def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
-    """Return what the agent can ask for."""
+    """Return the handler of each verb."""
+    same_name: tuple[Callable[..., dict[str, Any]], ...] = (
+        replicator.stand_by, replicator.forget, replicator.facts, replicator.survey, replicator.layouts,
+        replicator.renew_secrets, replicator.check, replicator.promote, replicator.renew, replicator.keep,
+        replicator.confirm, replicator.demote, replicator.set_synchronous, replicator.tend_active,
+        replicator.tend_passive, replicator.reach, replicator.fork, replicator.look, replicator.follow,
+        replicator.verify,
+    )  # fmt: skip
     return {
+        **{method.__name__: method for method in same_name},
         "configure": lambda setup, keep_lease: replicator.configure(setup_from(setup), keep_lease),
-        "stand_by": replicator.stand_by,
-        "forget": replicator.forget,
-        "facts": replicator.facts,
-        "survey": replicator.survey,
-        "layouts": replicator.layouts,
-        "renew_secrets": replicator.renew_secrets,
-        "check": replicator.check,
-        "promote": replicator.promote,
-        "renew": replicator.renew,
-        "keep": replicator.keep,
         "yield": replicator.yield_data,
-        "confirm": replicator.confirm,
-        "demote": replicator.demote,
-        "set_synchronous": replicator.set_synchronous,
-        "tend_active": replicator.tend_active,
-        "tend_passive": replicator.tend_passive,
-        "reach": replicator.reach,
-        "fork": replicator.fork,
-        "look": replicator.look,
-        "follow": replicator.follow,
-        "verify": replicator.verify,
-        "quarantine": replicator.keeper.page,
-        "quarantine_row": replicator.keeper.row,
-        "quarantine_value": replicator.keeper.value,
-        "quarantine_count": replicator.keeper.count,
-        "quarantine_ids": replicator.keeper.ids,
-        "mark": replicator.keeper.mark,
-        "make": replicator.keeper.make,
-        "make_some": replicator.keeper.make_some,
-        "aside": replicator.keeper.aside,
-        "drop_aside": replicator.keeper.drop_aside,
+        "quarantine": replicator.quarantine.page,
+        "quarantine_row": replicator.quarantine.row,
+        "quarantine_value": replicator.quarantine.value,
+        "quarantine_count": replicator.quarantine.count,
+        "quarantine_ids": replicator.quarantine.ids,
+        "mark": replicator.quarantine.mark,
+        "make": replicator.quarantine.make,
+        "make_some": replicator.quarantine.make_some,
+        "aside": replicator.quarantine.aside,
+        "drop_aside": replicator.quarantine.drop_aside,
     }
 
 
-# The replicator's process: takes the agent's verbs from two sockets, answers on them, and ends with the agent.
-# The *prompt* socket carries what a fail-over waits for, one verb after the other; on it the state of the follower is
-# told several times a second, too. The *patient* socket carries all else.
-
-
 class ReplicationWorker:
-    """Serves the agent until it goes."""
+    """Serves the agent's verbs on two sockets.
+
+    The *prompt* socket carries the failover verbs, in order, and the reports on the follower. The *patient* socket
+    carries everything else.
+    """
 
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._replicator = Replicator()
@@ -580,7 +536,7 @@ class ReplicationWorker:
         return {"ok": True, "result": result}
 
     def _watch(self) -> None:
-        """While this gateway is active: tell how the other one's database follows."""
+        """Report the follower's state while this gateway is active."""
         while self._watching.wait():
             time.sleep(WATCH_EVERY_S)
             try:

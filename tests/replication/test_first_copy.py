@@ -115,7 +115,7 @@ def test_writes_go_on_meanwhile(two: TwoGateways) -> None:
 
 
 @pytest.mark.parametrize(("owner", "name"), [
-    (follow, "_set_aside"), (initial_copy.Copy, "plan"), (follow, "_clear"), (initial_copy.Copy, "leave_indexes"),
+    (follow, "_archive"), (initial_copy.Copy, "plan"), (follow, "_clear"), (initial_copy.Copy, "leave_indexes"),
     (initial_copy.Copy, "run"), (initial_copy.Copy, "_count"), (follow, "complete_indexes"),
     (subscriptions, "make_slots"),
     (subscriptions, "advance_origin"),

@@ -51,7 +51,7 @@ def test_two_are_begun_within_a_second(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         for _ in range(3):
             with connection.transaction():
-                archived_copies.begin_anew(connection)
+                archived_copies.rotate(connection)
                 archived_copies.keep(connection, [("pg_catalog", "pg_am")])
         assert [one.current for one in archived_copies.sets(connection)] == [True, False, False]
 

@@ -149,8 +149,8 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
         "'insert', jsonb_build_object('id', n::text), jsonb_build_object('id', n::text, 'photo', repeat('x', 90000)) "
         "FROM generate_series(1, 60) n")
     read: list[int] = []
-    tell = quarantine_view.tell
-    monkeypatch.setattr(quarantine_view, "tell", lambda row, *rest: (read.append(row.id), tell(row, *rest))[1])
+    row_json = quarantine_view.row_json
+    monkeypatch.setattr(quarantine_view, "row_json", lambda row, *rest: (read.append(row.id), row_json(row, *rest))[1])
     fetched = []
 
     class Noted(QuarantinedRow):

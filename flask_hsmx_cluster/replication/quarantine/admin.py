@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 
@@ -13,25 +12,22 @@ from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
 from ...settings.values import Constraint, Json, between, max_length
+from ...verbs import MOST_ROWS, ROW_FILTER
 from .. import peer_replies
 from ..events import news
 from ..peer_replies import record
 from .bulk import ACTIONS, BulkActions, BulkJob, event, rows
-from .filter import STATES as STATES
-from .filter import VALUES as VALUES
-from .filter import Filter
+from .filter import STATES, VALUES, Filter
 
-#: The other gateway is asked this often how much waits there, s.
+#: Interval between requests for the peer's quarantine count, s.
 PEER_EVERY_S = 10.0
 NEWS_EVERY_S = 1.0
-#: The other gateway's database answers within this time, s.
+#: Timeout of a request that involves the peer's database, s.
 PEER_TIMEOUT_S = 20.0
-MOST_ROWS = 200
-_BATCH_ID = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}")
 
 _Number = Annotated[int, between(0, 2**62)]
 _Name = Annotated[str, max_length(200)]
-_Batch = Annotated[str, Constraint(lambda data: is_batch(data), "a batch id")]
+_Batch = Annotated[str, Constraint(ROW_FILTER["batch"].fits, "a batch id")]
 _Ids = Annotated[list[_Number], max_length(1000)]
 _NOTHING, _ROW, _ARCHIVE = record(), record(row_id=_Number), record(name=_Name)
 _ROWS = record(ids=Annotated[_Ids, Constraint(bool, "a row")])
@@ -56,10 +52,10 @@ class _Request(NamedTuple):
 
 
 class DataAdmin:
-    """Carries out what concerns the data of both gateways, and records what became of it.
+    """Routes each request to the gateway that holds the data, and records the outcome as an event.
 
     :param link: this gateway's replicator.
-    :param look: returns what was seen last of this gateway's database.
+    :param look: returns the last known state of this gateway's database.
     """
 
     def __init__(
@@ -94,29 +90,28 @@ class DataAdmin:
 
     @property
     def shared(self) -> bool:
-        """Whether there is shared data at all."""
         return self._link.shared
 
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each job, by name."""
         return {
-            "data: what is new": (NEWS_EVERY_S, self.note_news),
+            "data: what is new": (NEWS_EVERY_S, self.record_events),
             "data: other gateway": (PEER_EVERY_S, self.ask_peer),
         }
 
-    def note_news(self) -> str:
-        """Record as events what has changed since the last look."""
+    def record_events(self) -> str:
+        """Record the changes since the previous call as events."""
         seen = self._look()
         if not seen or not seen.get("following"):
             return "nothing was seen yet"
         before, self._before = self._before, seen
         found = news(before, seen, self._peer_name()) if before is not None else []
-        for one in found:
-            self._cluster.store.record(one.kind, one.severity, one.text, one.evidence)
+        for change in found:
+            self._cluster.store.record(change.kind, change.severity, change.text, change.evidence)
         return f"{len(found)} events"
 
     def ask_peer(self) -> str:
-        """Ask how much waits in the other gateway's quarantine."""
+        """Fetch the number of rows that wait in the peer's quarantine."""
         peer = self._peer_id()
         if not peer or not self.shared:
             self._peer_waiting = None
@@ -146,14 +141,14 @@ class DataAdmin:
         """Return an alarm for each gateway that has rows waiting."""
         return [
             Alarm(
-                f"quarantine_{one['node'][:8]}",
+                f"quarantine_{gateway['node'][:8]}",
                 "warning",
-                f"{rows(one['waiting'])} that {one['name']} wrote, and the other gateway never had, "
-                f"{'waits' if one['waiting'] == 1 else 'wait'} in quarantine.",
+                f"{rows(gateway['waiting'])} that {gateway['name']} wrote, and the other gateway never had, "
+                f"{'waits' if gateway['waiting'] == 1 else 'wait'} in quarantine.",
                 "Open the page Quarantine: make each again, or discard it.",
             )
-            for one in self.quarantine_status()
-            if one["waiting"]
+            for gateway in self.quarantine_status()
+            if gateway["waiting"]
         ]
 
     # -- routing ----------------------------------------------------------------------------------------------
@@ -270,13 +265,8 @@ def _chosen(**fields: Any) -> Filter:
     return only
 
 
-def is_batch(value: Any) -> bool:
-    """Tell whether this names a rejoin; empty: every one."""
-    return isinstance(value, str) and (not value or _BATCH_ID.fullmatch(value) is not None)
-
-
 class DataVerbs:
-    """Carried out by the desk, where the database is shared."""
+    """The agent's verbs for shared data. They are refused unless the database is shared."""
 
     _desk: DataAdmin | None
 

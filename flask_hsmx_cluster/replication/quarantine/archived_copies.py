@@ -1,6 +1,6 @@
-"""What this gateway has of its own is kept aside before it is cleared: each table as a copy in a schema for that.
+"""Archives: copies of this gateway's tables, made before they are cleared.
 
-Such a schema is a *set*. It stays until a person deletes it: nothing of the cluster's reads it again.
+Each archive (*set* in the API) is a schema. It stays until an operator deletes it. The cluster never reads it again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ..connections import Connection, fetch_one, table
 from ..row_sql import listed
 from ..schema import let_owners_read
 
-#: Where it is; what an earlier first copy put there gets another name.
+#: The current archive. Older ones get a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"
 #: PostgreSQL cuts longer names, bytes.
 MOST_NAME: Final = 63
@@ -45,7 +45,7 @@ FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' O
 
 @dataclass(frozen=True)
 class ArchivedTable:
-    """One table that was put aside.
+    """One table of an archive.
 
     :param table: its whole name; ``copy``: its name within the set.
     :param rows: as PostgreSQL estimates it.
@@ -59,7 +59,7 @@ class ArchivedTable:
 
 @dataclass(frozen=True)
 class Archive:
-    """All that was put aside at a time.
+    """The tables that were archived together.
 
     :param name: of the schema.
     :param kept_at: since when (ISO); "": not known.
@@ -80,7 +80,7 @@ class Archive:
 
     def as_dict(self) -> dict[str, Any]:
         """Return the form for JSON."""
-        return {**asdict(self), "listed": [asdict(each) for each in self.listed], "current": self.current}
+        return {**asdict(self), "listed": [asdict(copy) for copy in self.listed], "current": self.current}
 
 
 def keep(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
@@ -105,11 +105,11 @@ def _keep(connection: Connection, source: SharedTable, stamp: str) -> None:
                      for name, column in source.every.items())
     connection.execute(sql.SQL("CREATE TABLE {} AS SELECT {} FROM {}").format(copy, columns, source.only))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(whole)))
-    connection.execute(sql.SQL("ANALYZE {}").format(copy))  # so that it can be told how many rows there are
+    connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
 
 
-def begin_anew(connection: Connection) -> None:
-    """Give what is there another name."""
+def rotate(connection: Connection) -> None:
+    """Rename the current archive, so that the next copy starts a new one."""
     if fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
         former = sql.Identifier(f"{ASIDE}_{now(connection)}")
@@ -117,7 +117,7 @@ def begin_anew(connection: Connection) -> None:
 
 
 def sets(connection: Connection) -> list[Archive]:
-    """Return what was put aside, the newest first."""
+    """Return the archives, newest first."""
     found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MOST_SETS)
     return [
         Archive(name, kept_at, tables, rows, size, _largest(connection, name))
@@ -130,11 +130,11 @@ def _largest(connection: Connection, name: str) -> tuple[ArchivedTable, ...]:
 
 
 def drop(connection: Connection, name: str) -> Archive:
-    """Delete a set; return what it was. What others have made of it, such as a view, keeps it from that.
+    """Delete an archive and return its description. Dependent objects, such as views, prevent this.
 
     :raises RequestRefused: there is no such set, or it is being made.
     """
-    known = {each.name: each for each in sets(connection)} if _SET_NAME.fullmatch(name) else {}
+    known = {archive.name: archive for archive in sets(connection)} if _SET_NAME.fullmatch(name) else {}
     if name not in known:
         raise RequestRefused("There is nothing put aside by that name.", "Look at the list again.")
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
@@ -152,7 +152,7 @@ def now(connection: Connection) -> str:
 
 
 def _name(wanted: str) -> str:
-    """Return a name that PostgreSQL does not cut; of one that is too long, what is left is told apart by a digest."""
+    """Return a name that PostgreSQL won't truncate. A digest keeps shortened names distinct."""
     encoded = wanted.encode()
     if len(encoded) <= MOST_NAME:
         return wanted

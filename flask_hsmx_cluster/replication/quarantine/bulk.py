@@ -1,7 +1,7 @@
-"""One thing done to many quarantined rows: batch after batch, so that nobody waits for all of them.
+"""Bulk actions on quarantined rows, applied in batches in the background.
 
-It runs in the agent of the gateway on which they lie. What was done to a row stays done when it is stopped, fails, or
-the agent ends; what is left waits, and it can be begun again.
+The job runs in the agent of the gateway that holds the rows. Finished batches stay applied if the job is stopped,
+fails, or the agent exits. It can be restarted for the remaining rows.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ from ...errors import ClusterError, RequestRefused
 from ..task import BackgroundTask
 from .filter import Filter
 
-#: What is done, and which state it takes rows from and to.
+#: The state of a row before and after each action.
 ACTIONS: Final[dict[str, tuple[str, str]]] = {
     "reapply": ("kept", "reapplied"), "discard": ("kept", "discarded"), "restore": ("discarded", "kept"),
 }  # fmt: skip
-#: Rows that are marked at once, and rows that the active gateway is asked to make at once.
+#: Batch sizes for marking rows and for reapplying them.
 MARK_ROWS: Final = 2000
 MAKE_ROWS: Final = 100
-#: Others ask the database, too: the time between two batches, s.
+#: Pause between batches, so that other requests reach the database, s.
 PAUSE_S: Final = 0.02
-#: A batch is tried so often, with this time between, s.
+#: Attempts per batch, and the delay between them, s.
 TRIES, RETRY_S = 5, 1.0
-#: Whoever begins one is told its end, if it comes within this time, s.
+#: The caller gets the final state if the job ends within this time, s.
 PROMPT_S: Final = 1.5
-#: Passes over what did not fit: a row may wait for one that comes after it.
+#: Conflicting rows get further passes, because a row may depend on a later one.
 MOST_PASSES: Final = 3
-#: Why a row may fit once others have been made.
+#: Conflicts that reapplying other rows can resolve.
 _MAY_FIT_LATER: Final = frozenset({"reference", "unique", "gone"})
 
 Ask = Callable[..., dict[str, Any]]
@@ -39,11 +39,11 @@ Ask = Callable[..., dict[str, Any]]
 
 @dataclass(frozen=True)
 class BulkActions:
-    """What it works with.
+    """The job's callbacks.
 
-    :param ask: asks this gateway's replicator.
-    :param make: makes rows again on the active gateway, see :meth:`.replication.keeper.Keeper.make_some`.
-    :param ended: is told the last state.
+    :param ask: calls this gateway's replicator.
+    :param make: reapplies rows on the active gateway, see :meth:`.view.QuarantineView.make_some`.
+    :param ended: receives the final state.
     """
 
     ask: Ask
@@ -64,9 +64,9 @@ class BulkJob(BackgroundTask):
         self._stopping = threading.Event()
 
     def begin(self, action: str, only: Filter) -> dict[str, Any]:
-        """Begin, and return how far it is.
+        """Start the job and return its state.
 
-        :raises RequestRefused: another one is under way, or no such row is there.
+        :raises RequestRefused: another job is running, or no row matches.
         """
         only = replace(only, state=ACTIONS[action][0])
         with self._lock:
@@ -83,7 +83,7 @@ class BulkJob(BackgroundTask):
         return self.state()
 
     def stop(self) -> dict[str, Any]:
-        """Begin no further batch."""
+        """Stop after the current batch."""
         self._stopping.set()
         if self.under_way():
             self._thread.join(PROMPT_S)
@@ -105,41 +105,41 @@ class BulkJob(BackgroundTask):
     def _mark_all(self, action: str, only: Filter) -> None:
         last = 0
         while ids := self._next(only, last, MARK_ROWS):
-            found = self._persist(lambda ids=ids: self._actions.ask(  # type: ignore[misc]
+            found = self._retry(lambda ids=ids: self._actions.ask(  # type: ignore[misc]
                 "mark", ids=ids, before=ACTIONS[action][0], after=ACTIONS[action][1]))
             self._report(int(found["marked"]))
             last = ids[-1]
 
     def _pass(self, only: Filter) -> bool:
-        """Try once to make every row again; return whether a further pass may make more."""
+        """Try to reapply every row once. Return whether another pass could reapply more."""
         last, made, unfit = 0, 0, 0
         reasons: dict[str, dict[str, Any]] = {}
         while ids := self._next(only, last, MAKE_ROWS):
-            found = self._persist(lambda ids=ids: self._actions.make(ids))  # type: ignore[misc]
-            # What was made and not marked, because the answer was lost, is found made when it is tried again.
+            found = self._retry(lambda ids=ids: self._actions.make(ids))  # type: ignore[misc]
+            # If a reply is lost, the retry finds the rows already applied and reports them as made.
             if not found["made"] and not found["unfit"]:
                 raise RequestRefused("The active gateway has not said what became of the changes.", "Try again.")
             if found["made"]:
-                self._persist(lambda found=found: self._actions.ask(  # type: ignore[misc]
+                self._retry(lambda found=found: self._actions.ask(  # type: ignore[misc]
                     "mark", ids=found["made"], before="kept", after="reapplied"))
-            for each in found["unfit"]:
-                seen = reasons.setdefault(each["kind"], {"kind": each["kind"], "rows": 0, "example": each["text"],
-                                                         "id": each["id"]})  # fmt: skip
+            for row in found["unfit"]:
+                seen = reasons.setdefault(row["kind"], {"kind": row["kind"], "rows": 0, "example": row["text"],
+                                                         "id": row["id"]})  # fmt: skip
                 seen["rows"] += 1
             made, unfit = made + len(found["made"]), unfit + len(found["unfit"])
-            last = max([last, *found["made"], *(each["id"] for each in found["unfit"])])
+            last = max([last, *found["made"], *(row["id"] for row in found["unfit"])])
             self._report(len(found["made"]), unfit=unfit, reasons=list(reasons.values()))
         return bool(made and _MAY_FIT_LATER & set(reasons) and not self._stopping.is_set())
 
     def _next(self, only: Filter, after: int, limit: int) -> list[int]:
         if self._stopping.wait(PAUSE_S):
             return []
-        found = self._persist(lambda: self._actions.ask(
+        found = self._retry(lambda: self._actions.ask(
             "quarantine_ids", after=after, limit=limit, state=only.state, **only.bulk_arguments()))
-        return [int(one) for one in found["ids"]]
+        return [int(row_id) for row_id in found["ids"]]
 
-    def _persist(self, step: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-        """Do a step; again if it fails, because the other gateway may be away for a moment, or the roles change."""
+    def _retry(self, step: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+        """Retry a failed step: the peer may be briefly unreachable, or a failover may be in progress."""
         for tries_left in reversed(range(TRIES)):
             try:
                 return step()
@@ -153,8 +153,8 @@ class BulkJob(BackgroundTask):
         self._update(**fields, done=done, unfit=unfit, left_s=self._left_s(done + unfit, self._state["total"]))
 
 
-#: Event, and words for what is done and was done.
-_SAID: Final = {
+#: Per action: the event kind, and the wording for its start and its end.
+_EVENT_WORDS: Final = {
     "reapply": ("reapplied", "Making changes of the quarantine again", "made again on the active gateway"),
     "discard": ("discarded", "Discarding changes in quarantine", "in quarantine discarded"),
     "restore": ("restored", "Taking back what was discarded from quarantine", "taken back: they wait in quarantine"),
@@ -162,8 +162,8 @@ _SAID: Final = {
 
 
 def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
-    """Return the event that a sweep has begun or ended: kind, severity, text, evidence."""
-    kind, doing, done = _SAID[state["action"]]
+    """Return the event for the start or end of a job: kind, severity, text, evidence."""
+    kind, doing, done = _EVENT_WORDS[state["action"]]
     which = f" of {state['table']}" if state["table"] else ""
     if state["chosen"]:
         which = f" among {state['chosen']:,} chosen ones{which}"
@@ -176,7 +176,7 @@ def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
         text += f"; {rows(state['unfit'])} did not fit and still wait"
     if state["stopped"]:
         text += "; it was stopped"
-    evidence = tuple(f"{one['rows']:,} times, such as: {one['example']}" for one in state["reasons"])
+    evidence = tuple(f"{reason['rows']:,} times, such as: {reason['example']}" for reason in state["reasons"])
     if state["error"]:
         return kind, "warning", f"{text}; then it failed", (state["error"], *evidence)
     return kind, "info", text, evidence

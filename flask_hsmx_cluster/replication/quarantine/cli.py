@@ -20,11 +20,11 @@ from ..cli import database
 from . import text as quarantine_words
 from .filter import Filter
 
-#: How often the state of a comparison is asked for, s.
+#: Polling interval for a comparison, s.
 VERIFY_LOOK_EVERY_S = 0.5
-#: How often new events are asked for, s.
+#: Polling interval for events, s.
 WATCH_EVERY_S = 2.0
-#: How often the state of what is under way is asked for, s.
+#: Polling interval for a bulk job, s.
 LOOK_EVERY_S = 0.5
 
 
@@ -43,11 +43,11 @@ def verify(as_json: bool) -> None:
     if as_json:
         print_json(result)
     else:
-        for one in result["tables"]:
-            if one["equal"] and quarantine_words.own(one):
+        for table in result["tables"]:
+            if table["equal"] and quarantine_words.own(table):
                 continue
-            keys = "; ".join(",".join(key) for key in one["differing"])
-            say(f"{'=' if one['equal'] else '≠'} {one['table']}: {one['rows']} {keys}".rstrip())
+            keys = "; ".join(",".join(key) for key in table["differing"])
+            say(f"{'=' if table['equal'] else '≠'} {table['table']}: {table['rows']} {keys}".rstrip())
         say(_("Both gateways have the same data.") if result["equal"] else _("The data differs."))
     if not result["equal"]:
         sys.exit(1)
@@ -62,7 +62,7 @@ def on_gateway(function: Function) -> Function:
 def node_of(name: str) -> str:
     """Return the id of a gateway by its name; empty for this one.
 
-    :raises RequestRefused: no gateway is called so.
+    :raises RequestRefused: the name is unknown.
     """
     if not name:
         return ""
@@ -96,17 +96,23 @@ def quarantine(
     found = call("quarantine", **only.page_arguments())
     if as_json:
         return print_json(found)
-    for one in found["rows"]:
-        say(f"{one['id']}: {one['text']}")
+    for entry in found["rows"]:
+        say(f"{entry['id']}: {entry['text']}")
     say(quarantine_words.count(found["waiting"]))
-    for one in found["batches"]:
-        say(_("Kept at %(at)s: %(n)s, --rejoin %(batch)s", at=quarantine_words.moment(one["kept_at"]), n=one["rows"],
-              batch=one["batch"]))
+    for entry in found["batches"]:
+        say(
+            _(
+                "Kept at %(at)s: %(n)s, --rejoin %(batch)s",
+                at=quarantine_words.moment(entry["kept_at"]),
+                n=entry["rows"],
+                batch=entry["batch"],
+            )
+        )
     if found["after"] is not None:
         say(_("There are more: --after %(id)s", id=found["after"]))
-    for one in (call("status")["data"] or {}).get("quarantine", ()):
-        if one["waiting"] and one["node"] != found["node"]:
-            say(_("%(n)s on %(name)s: --on %(name)s", n=one["waiting"], name=one["name"]))
+    for entry in (call("status")["data"] or {}).get("quarantine", ()):
+        if entry["waiting"] and entry["node"] != found["node"]:
+            say(_("%(n)s on %(name)s: --on %(name)s", n=entry["waiting"], name=entry["name"]))
     return None
 
 
@@ -139,9 +145,6 @@ def watch(after: int | None, once: bool) -> None:
             if once:
                 return say(str(after))
             time.sleep(WATCH_EVERY_S)
-
-
-# The commands that decide on quarantined changes, one or many, and on what was put aside.
 
 
 def _many(function: Function) -> Function:
@@ -235,8 +238,8 @@ def _print_outcome(found: Json, as_json: bool) -> None:
     if as_json:
         return print_json(found)
     say(quarantine_words.swept(found))
-    for one in found["reasons"]:
-        say(f"  {quarantine_words.reason(one['kind'])}: {one['rows']:,}; {one['id']}: {one['example']}")
+    for reason in found["reasons"]:
+        say(f"  {quarantine_words.reason(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}")
     if found["error"]:
         say(_("Then it failed: %(why)s", why=f"{found['error']} {found['remedy']}".rstrip()), err=True)
     return None
@@ -251,7 +254,7 @@ def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
     node = node_of(name)
     found = call("aside", node=node)
     if delete:
-        kept = next((one for one in found["sets"] if one["name"] == delete), None)
+        kept = next((archive for archive in found["sets"] if archive["name"] == delete), None)
         if kept is None:
             raise RequestRefused(_("There is nothing put aside by that name."), _("Look at the list again."))
         if not yes:
@@ -264,7 +267,7 @@ def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
         say(_("Nothing is put aside."))
     for kept in found["sets"]:
         say(f"{kept['name']}: {quarantine_words.title(kept)}: {quarantine_words.amount(kept)}")
-        for one in kept["listed"]:
-            say(f"  {quarantine_words.look_command(found['database'], kept['name'], one['copy'])}")
+        for table in kept["listed"]:
+            say(f"  {quarantine_words.look_command(found['database'], kept['name'], table['copy'])}")
         say(f"  {quarantine_words.dump_command(found['database'], kept['name'])}")
     return None

@@ -1,8 +1,7 @@
-"""Quarantined rows made again on the active gateway, one by one; what does not fit any more is a conflict, not a loss.
+"""Reapplies quarantined changes on the active gateway, one row at a time.
 
-A change is based on what the row was before it. If the row is something else now, the other gateway has changed it
-meanwhile, and a person decides. A change whose outcome is there already counts as made: so a repetition after a crash
-between the two databases does no harm.
+The *base* of a change is the row before it. If the current row differs from the base, that is a conflict, and an
+operator decides. A change whose result is already present counts as applied, so a retry after a crash is harmless.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from ..row_sql import identifiers, listed, text
 from ..scope import Scope
 from .store import QuarantinedRow, Values, row
 
-#: Characters of what a row may be for a change of it to fit; they are held in memory.
+#: Characters of base rows that are held in memory for one change.
 BASES_SIZE = 16 << 20
 #: Changes of a row that are read at once; each may be 1 MB.
 _FETCH = 10
@@ -55,7 +54,7 @@ WHERE batch = %(batch)s AND schema_name = %(schema)s AND table_name = %(table)s
 ORDER BY id
 """
 
-#: ``note`` of rows that the other gateway changed as well before the two met again: what a change was based on is gone.
+#: ``note`` of rows that the peer also changed before the rejoin. Their base is unknown.
 CHANGED_ON_BOTH = "changed on the other gateway, too"
 
 
@@ -76,19 +75,16 @@ class ReapplyConflict(DataConflict):
 
 @dataclass(frozen=True)
 class Request:
-    """One quarantined change, and what is to be known to make it on the active gateway.
-
-    :param bases: what the row may be for the change to fit: as it was at the fork, or after an earlier change of ours.
-    """
+    """A quarantined change with its acceptable bases: the row at the fork, or after an earlier local change."""
 
     kept: QuarantinedRow
     bases: tuple[Values, ...]
 
 
 def request(source: Connection, row_id: int) -> Request:
-    """Return what the active gateway must know to make a quarantined change.
+    """Load a quarantined change and its bases.
 
-    :param source: the database in which it lies. What is read there may be many MB.
+    :param source: the database that holds it. Many MB may be read.
     :raises RequestRefused: there is no such row, it is not waiting any more, or it is a TRUNCATE.
     """
     with failures("The quarantine cannot be read"):
@@ -105,7 +101,7 @@ def request(source: Connection, row_id: int) -> Request:
 def make(
     active: Connection, wanted: Request, scope: Scope, *, active_id: str, overwrite: bool = False, seen: str = ""
 ) -> None:
-    """Make a quarantined change; committed when it returns. Once made, it is found made.
+    """Reapply a quarantined change and commit. Idempotent.
 
     :param active: the active gateway's database, in autocommit mode, with the right to write shared tables.
     :param active_id: its node id.
@@ -131,9 +127,9 @@ def make(
 
 
 def _bases(source: Connection, kept: QuarantinedRow, most: int) -> list[Values]:
-    """Return what the row may be: as it was first, which is what the other gateway had, and as it was last.
+    """Return the acceptable bases: the first version of the row, which the peer had, and the latest ones.
 
-    :param most: characters; what was between is left out.
+    :param most: limit in characters; intermediate versions are dropped to meet it.
     """
     wanted = {"key": Jsonb(kept.key), "id": kept.id, "batch": kept.batch, "schema": kept.schema_name,
               "table": kept.table_name}  # fmt: skip
@@ -220,9 +216,10 @@ class _Change:
 
     @contextmanager
     def constraints(self) -> Iterator[None]:
-        """Turn what a constraint refuses into a conflict; goes around the transaction, whose end checks some of them.
+        """Turn constraint violations into conflicts.
 
-        After that the active gateway can be asked what stands against the change.
+        This wraps the transaction: deferred constraints fail at commit, and the conflicting row can only be looked up
+        after the rollback.
         """
         try:
             yield

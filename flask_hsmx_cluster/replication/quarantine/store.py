@@ -1,9 +1,8 @@
-"""Quarantine: what this gateway wrote and the other one never had, kept row by row before it is overwritten.
+"""The quarantine table: unreplicated local writes, saved row by row before a rejoin overwrites them.
 
-The source is this gateway's own outgoing slot. A transaction belongs here if the other gateway's fork position lies
-before its end, and if it was made here: what was applied from the other gateway carries an origin. All of one visit
-goes into one local transaction, so that it is there completely or not at all, and a transaction that is there already
-is known by its position, number and time, so that a repeated visit adds nothing.
+The source is this gateway's outgoing slot. A transaction is quarantined if it ends after the peer's fork position and
+is local (transactions applied from the peer carry an origin). Each run is one local transaction, so it is atomic.
+Transactions that are already stored are recognised, so a repeated run adds nothing.
 """
 
 from __future__ import annotations
@@ -55,14 +54,14 @@ WRITE_BYTES: Final = 16 << 20
 #: Rows that are held in memory when they are shown.
 SHOW: Final = 5
 
-#: A commit that brings the log to the disk, and where its record ends.
+#: Flushes the WAL with a commit, and returns the end of the record.
 _FLUSH: Final = "SELECT pg_logical_emit_message(true, 'hsmx_cluster', '')::text"
 _KNOWN: Final = b"SELECT DISTINCT xid, committed_at FROM hsmx_cluster.quarantine WHERE source_node = %s"
 _COPY: Final = """
 COPY hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation,
                               key, new_row, old_row, note) FROM STDIN
 """
-#: The end of a transaction is known only there. Rows of a big one are written before, with this.
+#: Placeholder for rows of a large transaction that are written before its end position is known.
 _UNKNOWN_END: Final = "0/0"
 _SET_END: Final = b"UPDATE hsmx_cluster.quarantine SET end_lsn = %s WHERE batch = %s AND xid = %s AND end_lsn = %s"
 #: Both keys of an update that changed the key have to be replaced.
@@ -76,21 +75,17 @@ WHERE batch = %s
 """
 _COLUMNS = "id, batch, source_node, term, end_lsn::text, committed_at, kept_at, schema_name, table_name, operation, \
 key, new_row, old_row, state, note"
-#: The same, with values cut in the database: a page of rows of 1 MB each must not be carried to be cut.
+#: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
 _CUT = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
 
-#: ``note`` of rows that a comparison found, because the slot that would tell them exactly was lost.
+#: ``note`` of rows that were found by comparison because the slot was lost.
 FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
 
 
 @dataclass(frozen=True)
 class Source:
-    """Whose transactions are kept, and where they parted.
-
-    :param node: id of this gateway.
-    :param term: the reign of the other gateway that they are kept for.
-    """
+    """The origin of quarantined rows: this gateway's node id, and the peer's term at the rejoin."""
 
     node: str
     term: int
@@ -100,9 +95,9 @@ class Source:
 class Slot:
     """One outgoing slot of this gateway.
 
-    :param fork_lsn: last position of our WAL that the other gateway has, as text.
-    :param own_lsn: position at which this gateway was promoted last. Before it there is nothing of its own that is not
-        dealt with; but a slot may begin earlier than it once did, because its position is not kept through a crash.
+    :param fork_lsn: last position of our WAL that the peer has.
+    :param own_lsn: position of this gateway's last promotion. Earlier local writes are already dealt with. The slot may
+        still contain them, because a crash can move its position back.
     """
 
     name: str
@@ -113,7 +108,7 @@ class Slot:
 
 @dataclass(frozen=True)
 class Kept:
-    """What a visit kept.
+    """The result of :func:`keep`.
 
     :param batch: None if there was nothing to keep.
     """
@@ -125,7 +120,7 @@ class Kept:
 
 @dataclass(frozen=True)
 class QuarantinedRow:
-    """One change of one row that the other gateway never had.
+    """One change of one row that the peer never had.
 
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
@@ -159,7 +154,7 @@ class QuarantinedRow:
 
 
 def peek(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
-    """Return the query for a slot's messages up to a position. They stay in it."""
+    """Return the query that reads a slot's messages up to a position without consuming them."""
     return sql.SQL(
         "SELECT data FROM pg_logical_slot_peek_binary_changes({}, {}, NULL, 'proto_version', '1', "
         "'publication_names', {})").format(slot, upto, ",".join(publications))
@@ -198,7 +193,7 @@ class Changes:
         return max(self._placed(relation), default=-1) + 1
 
     def _key(self, relation: Relation, row: Row, old: Row | None = None) -> Key | None:
-        """Return the key of a row. A large value that is part of it and was left as it was is in the former row."""
+        """Return the key of a row. An unchanged TOAST value in the key is taken from the old row."""
         key = []
         for place in self._placed(relation):
             value = row[place]
@@ -210,7 +205,7 @@ class Changes:
         return tuple(key) or None
 
     def _placed(self, relation: Relation) -> tuple[int, ...]:
-        """Return where in a row the columns of its key are; nowhere if the table had another key then."""
+        """Return the positions of the key columns; empty if the table had another key at that time."""
         known = self._places.get(relation.id)
         if known is None or known[0] is not relation:
             table = self.table(relation)
@@ -224,17 +219,17 @@ class Changes:
 
 
 def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
-    """Keep what the other gateway never had, and note its keys in ``dirty_key``; committed when it returns.
+    """Quarantine the unreplicated writes, add their keys to ``dirty_key``, and commit.
 
     :param own: connection to this gateway's database, in autocommit mode.
     :raises DatabaseFailure: a slot is missing or lost.
-    :raises MalformedMessage: the slot's content cannot be read, or the fork position is none of our transactions' ends.
+    :raises MalformedMessage: the slot's content cannot be read, or the fork position is inside a transaction.
     """
     batch = uuid4()
     with failures("The quarantine cannot be written"), ExitStack() as stack:
         own.execute("SET synchronous_commit = local")
-        # Without a bound a slot is read up to where the log is on the disk. That may be amid a record, and then the
-        # rest of it is waited for, which nobody may write for many seconds.
+        # Without an upper bound, a slot is read up to the flush position. If that is inside a record, PostgreSQL
+        # waits for the rest, which may take many seconds on an idle server.
         upto = str(fetch_one(own, _FLUSH))
         stack.enter_context(own.transaction())
         cursors = stack.enter_context(ExitStack())
@@ -270,7 +265,7 @@ class _Writer:
         self._written_early = False
 
     def take(self, stream: Iterable[bytes], fork: int, own: int) -> None:
-        """Read whole transactions; keep those that end behind the fork position and begin behind our own."""
+        """Read whole transactions, and keep those after both the fork and our last promotion."""
         begin: Begin | None = None
         wanted, first = False, 0
         for message in Decoder().decode_all(stream):
@@ -366,15 +361,14 @@ def stream(own: Connection, only: Filter, longest: int) -> Generator[Quarantined
 
 
 def count(own: Connection, only: Filter) -> int:
-    """Return how many rows the filter lets through."""
     where, parameters = _where(only)
     return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {where}", *parameters))
 
 
 def waiting(own: Connection) -> int:
-    """Return how many rows wait for somebody to look at them."""
+    """Return how many rows await an operator's decision."""
     query = f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE state = 'kept' AND schema_name <> '{SCHEMA}'"
-    return int(fetch_one(own, query))  # the condition as the index has it
+    return int(fetch_one(own, query))  # matches the partial index
 
 
 def newest(own: Connection) -> int:
@@ -394,7 +388,7 @@ def row(own: Connection, row_id: int, longest: int | None = None) -> Quarantined
 
 
 def piece(own: Connection, row_id: int, which: str, column: str, offset: int, most: int) -> tuple[str, int] | None:
-    """Return a part of one value, and how long that is as a whole, characters; None if there is none.
+    """Return part of a value and its total length in characters, or None if it doesn't exist.
 
     :param which: ``key``, ``new_row`` or ``old_row``.
     """
@@ -425,14 +419,14 @@ def _where(only: Filter) -> tuple[str, list[object]]:
         "batch = %s::uuid": only.batch, "id = ANY(%s)": list(only.ids), "id <= %s": only.upto,
     }  # fmt: skip
     used = {condition: value for condition, value in conditions.items() if value}
-    # Our own tables are there for the rejoin, which has to replace their rows too; people have no use for them.
+    # Rows of the cluster's own tables are hidden: only the rejoin needs them.
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 
 def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
     """Return one row in words: ``voucher 8841 created 11:02:13 on gw-a``.
 
-    :param names: what gateways are called, by node id.
+    :param names: gateway names by node id.
     :param zone: time zone of the reader; the machine's if None.
     """
     moment = kept.committed_at.astimezone(zone)
@@ -449,7 +443,7 @@ def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone:
 
 
 def mark(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
-    """Note what became of rows; they stay in the table. Returns how many of them were in the state before."""
+    """Change the state of those rows that are in state ``before``, and return their number."""
     query = "UPDATE hsmx_cluster.quarantine SET state = %s WHERE id = ANY(%s) AND state = %s"
     with failures("The quarantine cannot be written"):
         return own.execute(query, (after, list(row_ids), before)).rowcount

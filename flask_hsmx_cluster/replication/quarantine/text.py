@@ -1,4 +1,4 @@
-"""Texts about quarantine, comparison and archived copies."""
+"""Texts about quarantine, comparison and archived copies, and the export formats."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ COLUMNS = (
 )  # fmt: skip
 #: Longest value shown in a table, characters.
 SHOWN = 300
-#: The agent answers a bounded number of requests a second: between two pages of an export others must have theirs, s.
+#: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
 EXPORT_PAUSE_S = 0.02
-#: How often a page is asked for, and the time between, s.
+#: Attempts per page, and the delay between them, s.
 EXPORT_TRIES, EXPORT_RETRY_S = 5, 1.0
 
 
@@ -47,14 +47,12 @@ class RowWords:
 
 
 def state(name: str) -> str:
-    """Return the word for what became of a row."""
     return {
         "kept": _("waiting"), "reapplied": _("made again"), "discarded": _("discarded"), "": _("all"),
     }.get(name, name)
 
 
 def operation(name: str) -> str:
-    """Return the word for what was done to a row."""
     return {
         "insert": _("created"), "update": _("changed"), "delete": _("deleted"), "truncate": _("all rows removed"),
     }.get(name, name)
@@ -117,7 +115,7 @@ def _cell_of(row: Values | None, column: str) -> str:
 
 @dataclass(frozen=True)
 class Comparison:
-    """How far a comparison is.
+    """The progress of a comparison or bulk job.
 
     :param done: of ``total`` rows of all tables.
     """
@@ -128,7 +126,7 @@ class Comparison:
 
 
 def progress(state: dict[str, Any]) -> Comparison:
-    """Return how far a comparison is that is under way."""
+    """Describe a running comparison."""
     step = state["progress"]
     if step is None:
         return Comparison(_("It begins."), 0, 0)
@@ -141,7 +139,7 @@ def progress(state: dict[str, Any]) -> Comparison:
 
 
 def outcome(table: dict[str, Any]) -> str:
-    """Return what came of comparing one table."""
+    """Describe the result for one table."""
     if table["equal"]:
         return _("equal")
     found = []
@@ -156,16 +154,16 @@ def outcome(table: dict[str, Any]) -> str:
 
 
 def own(table: dict[str, Any]) -> bool:
-    """Tell whether a table is the cluster's own, of which people are told only if something is wrong."""
+    """Return whether a table is internal. Those are shown only if they differ."""
     return str(table["table"]).startswith("hsmx_cluster.")
 
 
-# ---- many at once ----
+# ---- bulk actions ----
 
 
 @dataclass(frozen=True)
 class ActionWords:
-    """What can be done to many rows at once, in words.
+    """The wording of a bulk action.
 
     :param state: of the rows that it is done to.
     """
@@ -178,7 +176,7 @@ class ActionWords:
 
 
 def deeds() -> dict[str, ActionWords]:
-    """Return what can be done to many rows at once."""
+    """Return the wording of each bulk action."""
     return {
         "reapply": ActionWords(
             "kept", _("Make all of these again …"), _("Make %(what)s again?"),
@@ -196,7 +194,7 @@ def deeds() -> dict[str, ActionWords]:
 
 
 def choice(table: str, batch_at: str) -> str:
-    """Return which rows are meant, beside their number; empty if all of them.
+    """Describe the filter of a bulk action; empty if it matches all rows.
 
     :param batch_at: when those of one rejoin were kept.
     """
@@ -207,7 +205,7 @@ def choice(table: str, batch_at: str) -> str:
 
 
 def sweep(state: dict[str, Any]) -> Comparison:
-    """Return how far it is with many rows."""
+    """Describe a running bulk job."""
     seen = state["done"] + state["unfit"]
     text = {"reapply": _("Changes are being made again"), "discard": _("Changes are being discarded"),
             "restore": _("Changes are being taken back")}[state["action"]]
@@ -218,7 +216,7 @@ def sweep(state: dict[str, Any]) -> Comparison:
 
 
 def swept(state: dict[str, Any]) -> str:
-    """Return what came of it."""
+    """Describe the outcome of a bulk job."""
     text = {"reapply": _("%(what)s made again."), "discard": _("%(what)s discarded."),
             "restore": _("%(what)s taken back.")}[state["action"]] % {"what": changes(state["done"])}
     if state["unfit"]:
@@ -269,7 +267,7 @@ def _every_row(call: Call, only: Filter, page: dict[str, Any]) -> Iterator[dict[
 
 
 def _whole(row: dict[str, Any], piece: Call) -> dict[str, Any]:
-    """Return a row with the values that were shortened."""
+    """Return a row with its shortened values fetched in full."""
     values = {
         which: row[which] and {
             column: _value(row["id"], which, column, piece) if value and value.endswith("…") else value
@@ -333,30 +331,29 @@ def _text(value: object) -> str:
     return f"'{text}" if text.startswith(("=", "+", "-", "@", "\t", "\r")) else text
 
 
-# What is said of the data that a gateway has put aside, for the page and for the CLI alike.
+# ---- archived copies ----
 
 
 def title(kept: dict[str, Any]) -> str:
-    """Return since when a set is kept."""
     if kept["kept_at"]:
         return _("Kept since %(at)s", at=moment(kept["kept_at"]))
     return _("Kept since a moment that is not known")
 
 
 def amount(kept: dict[str, Any]) -> str:
-    """Return how large it is: ``2 tables, about 52 rows, 32 kB``."""
+    """Return the size of an archive: ``2 tables, about 52 rows, 32 kB``."""
     tables = ngettext("1 table", "%(n)s tables", kept["tables"])
     return ", ".join((tables, ngettext("about 1 row", "about %(n)s rows", kept["rows"]), size(kept["bytes"])))
 
 
 def look_command(database: str, name: str, copy: str) -> str:
-    """Return what prints a table that was put aside; as root on that gateway."""
+    """Return the shell command, for root on that gateway, that prints an archived table."""
     whole = ".".join(_quoted(part) for part in (name, copy))
     return f"sudo -u postgres psql {_shell(database)} -c {_shell(f'TABLE {whole}')}"
 
 
 def dump_command(database: str, name: str) -> str:
-    """Return what writes a whole set into a file; as root on that gateway."""
+    """Return the shell command, for root on that gateway, that dumps an archive to a file."""
     return f"sudo -u postgres pg_dump --schema={_shell(name)} {_shell(database)} > aside.sql"
 
 

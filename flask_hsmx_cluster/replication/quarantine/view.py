@@ -19,12 +19,12 @@ from .store import QuarantinedRow, State
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
 PAGE_BYTES: Final = 120_000
-#: Bytes of JSON of the values of one row of a list, and of one that is looked at by itself.
+#: JSON bytes for the values of one row, in a list and in the detail view.
 BRIEF_BYTES: Final = 2_000
 WHOLE_BYTES: Final = 100_000
 #: Tables that a list can be narrowed down to.
 MOST_TABLES: Final = 200
-#: What is wider is told as JSON escapes, six bytes for each character.
+#: Bytes of a JSON escape for one character.
 _WIDEST: Final = 6
 #: Rejoins that a list can be narrowed down to, the last ones.
 MOST_BATCHES: Final = 50
@@ -36,9 +36,9 @@ _TABLES = f"""
 SELECT schema_name || '.' || table_name, count(*) FROM hsmx_cluster.quarantine
 WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MOST_TABLES}
 """
-#: No further row is begun after this time, s: others want to ask the database, too.
+#: Time limit of one batch, so that other requests reach the database, s.
 MAKE_S: Final = 1.0
-#: Characters of a value that are told at once: six bytes each must fit into one message between the agents.
+#: Characters of a value per reply. Even fully escaped, they must fit into one message between the agents.
 PIECE: Final = 80_000
 
 
@@ -50,15 +50,15 @@ def page(own: Connection, only: Filter, names: Mapping[str, str]) -> dict[str, A
     rows: list[dict[str, Any]] = []
     size, following = 0, None
     most = WHOLE_BYTES if only.whole else BRIEF_BYTES
-    # A value that was cut is still longer than a row may be: it is seen to have been shortened.
+    # The extra character reveals that the database has truncated a value.
     with closing(store.stream(own, replace(only, limit=only.limit + 1), longest=most + 1)) as found:
-        for each in found:
-            told = tell(each, names, most)
-            size += len(json.dumps(told))
+        for row in found:
+            shown = row_json(row, names, most)
+            size += len(json.dumps(shown))
             if rows and (size > PAGE_BYTES or len(rows) == only.limit):
                 following = int(rows[-1]["id"])
                 break
-            rows.append(told)
+            rows.append(shown)
     page = {"after": following, "rows": rows}
     if only.whole:
         return page
@@ -72,28 +72,28 @@ def page(own: Connection, only: Filter, names: Mapping[str, str]) -> dict[str, A
 def single(own: Connection, row_id: int, names: Mapping[str, str]) -> dict[str, Any]:
     """Return one row with its values.
 
-    :raises RequestRefused: there is none.
+    :raises RequestRefused: the row doesn't exist.
     """
     found = store.row(own, row_id, WHOLE_BYTES + 1)
     if found is None or found.schema_name == SCHEMA:
         raise RequestRefused(f"There is no row {row_id} in quarantine.", "Look at the list again.")
-    return tell(found, names, WHOLE_BYTES)
+    return row_json(found, names, WHOLE_BYTES)
 
 
-def tell(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, Any]:
-    """Return a row for people; ``shortened`` if values had to be.
+def row_json(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, Any]:
+    """Return a row with its description. ``shortened`` is set if values were truncated.
 
     :param most: bytes of JSON that its values may take.
     """
-    told = row.as_dict()
-    values = {name: told[name] for name in VALUES}
-    count = sum(len(each) for each in (row.key, row.new_row, row.old_row) if each)
+    fields = row.as_dict()
+    values = {name: fields[name] for name in VALUES}
+    count = sum(len(columns) for columns in (row.key, row.new_row, row.old_row) if columns)
     shortened = len(json.dumps(values)) > most
     if shortened:
         longest = max(16, most // (_WIDEST * count))
-        values = {name: each and {column: clip(value, longest) for column, value in each.items()}
-                  for name, each in ((name, getattr(row, name)) for name in values)}  # fmt: skip
-    return {**told, **values, "shortened": shortened, "text": store.describe(row, names)}
+        values = {name: columns and {column: clip(value, longest) for column, value in columns.items()}
+                  for name, columns in ((name, getattr(row, name)) for name in values)}  # fmt: skip
+    return {**fields, **values, "shortened": shortened, "text": store.describe(row, names)}
 
 
 def clip(value: str | None, longest: int) -> str | None:
@@ -102,10 +102,10 @@ def clip(value: str | None, longest: int) -> str | None:
 
 
 class QuarantineView:
-    """Shows it, and does what people decide.
+    """The worker's verbs for quarantine and archived copies.
 
     :param connection: returns a connection to this gateway's database.
-    :param open_peer: opens one to the other gateway's database, as the role that may read what is shared.
+    :param open_peer: opens one to the peer's database, as the role that may read what is shared.
     """
 
     def __init__(
@@ -124,7 +124,6 @@ class QuarantineView:
         return page(self._connection(), Filter(**only), names)
 
     def row(self, row_id: int, names: dict[str, str]) -> dict[str, Any]:
-        """Return one row of the quarantine."""
         return single(self._connection(), row_id, names)
 
     def value(self, row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
@@ -138,28 +137,25 @@ class QuarantineView:
         return {"text": found[0], "length": found[1]}
 
     def count(self, **only: Any) -> dict[str, Any]:
-        """Return how many rows a filter lets through."""
         return {"rows": store.count(self._connection(), Filter(**only))}
 
     def ids(self, **only: Any) -> dict[str, Any]:
-        """Return which rows a filter lets through."""
         return {"ids": store.ids(self._connection(), Filter(**only))}
 
     def mark(self, ids: list[int], before: State, after: State) -> dict[str, Any]:
-        """Note what became of rows."""
         return {"marked": store.mark(self._connection(), ids, before, after)}
 
     def make(self, row_id: int, there: bool, overwrite: bool, seen: str = "") -> dict[str, Any]:
-        """On the active gateway: make a quarantined change.
+        """On the active gateway: reapply a quarantined change.
 
-        :param there: it lies in the other gateway's quarantine. It is read from there: it may have many MB.
+        :param there: the row is on the peer. It is read directly from that database, because it may be many MB.
         """
         with ExitStack() as stack:
             self._make(self._source(there, stack), row_id, overwrite, seen)
         return {"made": True}
 
     def make_some(self, ids: list[int], there: bool) -> dict[str, Any]:
-        """On the active gateway: make quarantined changes, in this order, as far as time allows.
+        """On the active gateway: reapply changes in order, until the time limit.
 
         :return: ``made``, ids; and ``unfit``: of those that were not made, ``id``, ``kind`` and ``text``.
         """
@@ -176,7 +172,7 @@ class QuarantineView:
                     unfit.append({"id": row_id, "kind": found.kind, "text": found.message})
                 except RequestRefused as found:
                     unfit.append({"id": row_id, "kind": "refused", "text": found.message})
-                except DatabaseFailure as found:  # of this row, by a trigger of the host's; or of everything
+                except DatabaseFailure as found:  # either a host trigger refused this row, or nothing can be written
                     if source.closed or not fetch_one(self._connection(), "SELECT hsmx_cluster.writable()"):
                         raise
                     unfit.append({"id": row_id, "kind": "database", "text": found.message})
@@ -192,16 +188,16 @@ class QuarantineView:
         wanted = reapply.request(source, row_id)
         reapply.make(self._connection(), wanted, setup.scope, active_id=setup.node_id, overwrite=overwrite, seen=seen)
 
-    # -- aside ------------------------------------------------------------------------------------------------
+    # -- archives ---------------------------------------------------------------------------------------------
 
     def aside(self) -> dict[str, Any]:
-        """Return what was put aside, see :func:`.archived_copies.sets`."""
+        """List the archives."""
         with failures("What was put aside cannot be looked at"):
             connection = self._connection()
             database = str(fetch_one(connection, "SELECT current_database()::text"))
-            return {"sets": [each.as_dict() for each in archived_copies.sets(connection)], "database": database}
+            return {"sets": [archive.as_dict() for archive in archived_copies.sets(connection)], "database": database}
 
     def drop_aside(self, name: str) -> dict[str, Any]:
-        """Delete one set of what was put aside; it is gone then."""
+        """Delete an archive permanently."""
         with failures("What was put aside cannot be deleted"):
             return archived_copies.drop(self._connection(), name).as_dict()

@@ -21,7 +21,7 @@ from .filter import Filter
 #: Rows asked for at once by an export; the agent gives fewer where they are long.
 EXPORT_ROWS = 200
 _TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
-#: Rows that are named before something is done to all of them.
+#: Example rows on the confirmation page of a bulk action.
 NAMED = 5
 
 
@@ -67,43 +67,35 @@ def _try_call(verb: str, **arguments: Any) -> tuple[dict[str, Any] | None, Clust
 
 
 def gateways_of(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return both gateways with what waits there; this one first."""
+    """Return both gateways with their quarantine counts, this gateway first."""
     data, own = status["data"] or {}, status["node"]["id"]
-    found = [dict(one) for one in data.get("quarantine", [])]
-    return sorted(found, key=lambda one: one["node"] != own)
+    found = [dict(gateway) for gateway in data.get("quarantine", [])]
+    return sorted(found, key=lambda gateway: gateway["node"] != own)
 
 
 def where_to_look(gateways: list[dict[str, Any]]) -> str:
-    """Return the gateway on which something waits; else this one."""
-    return next((str(one["node"]) for one in gateways if one["waiting"]), gateways[0]["node"] if gateways else "")
+    """Return the first gateway with waiting rows, or else this gateway."""
+    return next((str(entry["node"]) for entry in gateways if entry["waiting"]), gateways[0]["node"] if gateways else "")
 
 
 def name_of(gateways: list[dict[str, Any]], node: str) -> str:
-    """Return what people call a gateway."""
-    return next((str(one["name"]) for one in gateways if one["node"] == node), _("this gateway"))
+    return next((str(gateway["name"]) for gateway in gateways if gateway["node"] == node), _("this gateway"))
 
 
 def active_name(status: dict[str, Any]) -> str:
-    """Return the name of the active gateway."""
     peer = status["peer"]
     return str(peer["name"] if peer and status["node"]["role"] != "active" else status["node"]["name"])
 
 
 def row_id(text: str | None) -> int:
-    """Return the id of a row.
-
-    :raises RequestRefused: it is none.
-    """
+    """Parse a row id, or refuse the request."""
     if not (text and text.isascii() and text.isdigit() and len(text) < 19 and int(text)):
         raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
     return int(text)
 
 
 def row_ids(texts: list[str]) -> list[int]:
-    """Return the ids of the rows that were ticked.
-
-    :raises RequestRefused: there are none, too many, or one is none.
-    """
+    """Parse the ids of the ticked rows, or refuse the request."""
     if not 0 < len(texts) <= 1000:
         raise RequestRefused(_("No row was chosen."), _("Tick the rows, then press the button again."))
     return [row_id(text) for text in texts]
@@ -114,16 +106,16 @@ def row_ids(texts: list[str]) -> list[int]:
 
 @needs("view")
 def quarantine() -> Answer:
-    """List what one gateway wrote and the other one never had."""
+    """List a gateway's quarantined rows."""
     status = call("status")
     gateways = gateways_of(status)
     node = request.args.get("node") or where_to_look(gateways)
     only = _clipped_filter(request.args, node=node, after=max(0, request.args.get("after", 0, type=int)))
     found, problem = _try_call("quarantine", **only.page_arguments())
     swept, problem = (None, problem) if problem else _try_call("swept", node=node)
-    for one in gateways:
-        if found is not None and one["node"] == node:
-            one["waiting"] = found["waiting"]
+    for gateway in gateways:
+        if found is not None and gateway["node"] == node:
+            gateway["waiting"] = found["waiting"]
     return page(
         "quarantine", status=status, gateways=gateways, node=node, name=name_of(gateways, node), table=only.table,
         of=only.state, batch=only.batch, after=only.after, found=found, problem=problem, swept=swept,
@@ -144,7 +136,7 @@ def quarantine_row() -> Answer:
 
 @needs("administer")
 def reapply() -> Answer:
-    """Make a change again on the active gateway; where it does not fit, show both values and ask."""
+    """Reapply a change on the active gateway. On a conflict, show both values and ask."""
     form = forms.ReapplyForm()
     demand(form)
     node, row = form.node.data or "", row_id(form.row_id.data)
@@ -173,7 +165,6 @@ def _conflict_page(found: DataConflict, form: forms.ReapplyForm, row: int, node:
 
 @needs("view")
 def export() -> Answer:
-    """Give the rows as a file."""
     return exported(request.args.get("format", ""))
 
 
@@ -196,7 +187,7 @@ def exported(form: str) -> Response:
 
 @needs("view")
 def verify_page() -> Answer:
-    """Show how far a comparison of both gateways is, or what came of the last one."""
+    """Show the progress of the comparison, or its last result."""
     return page("verify", status=call("status"), **_comparison())
 
 
@@ -221,12 +212,12 @@ def _comparison() -> dict[str, Any]:
             "may": extension().allows("administer"), "form": forms.ActionForm(formdata=None)}
 
 
-# The page about what a gateway has put aside before it became a copy of the other one.
+# ---- archived copies ----
 
 
 @needs("view")
 def aside() -> Answer:
-    """Show what is kept aside, since when, how large, and how to look into it."""
+    """List a gateway's archives."""
     status = call("status")
     gateways = gateways_of(status)
     node = request.args.get("node") or status["node"]["id"]
@@ -239,13 +230,13 @@ def aside() -> Answer:
 
 @needs("administer")
 def aside_delete_page() -> Answer:
-    """Say what deleting will do."""
+    """Ask for confirmation."""
     return _delete_page(forms.AsideForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
 
 
 @needs("administer")
 def aside_delete() -> Answer:
-    """Delete a set."""
+    """Delete an archive."""
     form = forms.AsideForm()
     node, name = request.form.get("node", ""), request.form.get("name", "")
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
@@ -258,19 +249,19 @@ def aside_delete() -> Answer:
 
 def _delete_page(form: forms.AsideForm, node: str, name: str) -> Answer:
     status = call("status")
-    kept = next((one for one in call("aside", node=node)["sets"] if one["name"] == name), None)
+    kept = next((archive for archive in call("aside", node=node)["sets"] if archive["name"] == name), None)
     if kept is None:
         raise RequestRefused(_("There is nothing put aside by that name."), _("Look at the list again."))
     return page("aside_delete", status=status, node=node, name=name_of(gateways_of(status), node), kept=kept, form=form,
                 say=quarantine_words)
 
 
-# Many quarantined changes at once: asked first, done by the agent batch after batch, with true progress.
+# ---- bulk actions ----
 
 
 @needs("administer")
 def sweep_page() -> Answer:
-    """Say what it will do, and to how many rows: those that were ticked, or all of a table or of a rejoin."""
+    """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
     status, node = call("status"), request.args.get("node", "")
     action, deed = _deed(request.args.get("action", ""))
     if "all" in request.args:
@@ -293,7 +284,7 @@ def sweep_page() -> Answer:
 
 @needs("administer")
 def sweep() -> Answer:
-    """Begin it. What comes of it stands above the list, with how far it is."""
+    """Start a bulk job. Its progress appears above the list."""
     demand(forms.ActionForm())
     node = request.form.get("node", "")
     action, _found = _deed(request.form.get("action", ""))
@@ -307,7 +298,7 @@ def sweep() -> Answer:
 
 @needs("administer")
 def sweep_stop() -> Answer:
-    """Stop it; what was done stays done."""
+    """Stop the bulk job. Finished batches stay applied."""
     demand(forms.ActionForm())
     node = request.form.get("node", "")
     call("sweep_stop", node=node)

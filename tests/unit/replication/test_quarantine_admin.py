@@ -328,8 +328,8 @@ def test_the_comparison_runs_on_the_passive_gateway(two: Two) -> None:
 
 def test_news_are_recorded_once(two: Two) -> None:
     admin = two.admin[B]
-    admin.note_news()
+    admin.record_events()
     two.link[B].waiting = 5
-    admin.note_news()
-    admin.note_news()
+    admin.record_events()
+    admin.record_events()
     assert [kind for _node, kind, *_rest in two.events] == ["quarantined"]
