@@ -11,8 +11,8 @@ from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
-from ...settings.values import Constraint, Json, between, max_length
-from ...verbs import MOST_ROWS, ROW_FILTER
+from ...settings.values import Constraint, Json, between, matches, max_length
+from ...verbs import MOST_ROWS
 from .. import peer_replies
 from ..events import news
 from ..peer_replies import record
@@ -27,7 +27,7 @@ PEER_TIMEOUT_S = 20.0
 
 _Number = Annotated[int, between(0, 2**62)]
 _Name = Annotated[str, max_length(200)]
-_Batch = Annotated[str, Constraint(ROW_FILTER["batch"].fits, "a batch id")]
+_Batch = Annotated[str, matches("([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?")]
 _Ids = Annotated[list[_Number], max_length(1000)]
 _NOTHING, _ROW, _ARCHIVE = record(), record(row_id=_Number), record(name=_Name)
 _ROWS = record(ids=Annotated[_Ids, Constraint(bool, "a row")])

@@ -178,6 +178,14 @@ def test_an_active_gateway_that_makes_nothing_of_what_it_was_asked_ends_it(
     assert two.verbs[B].swept(B)["error"] and two.link[B].marked == []
 
 
+@pytest.mark.parametrize("lies", [A, B])
+def test_the_filter_reaches_the_worker_as_flat_arguments(two: Two, lies: str) -> None:
+    only = {"after": 3, "limit": 7, "table": "voucher", "state": "", "whole": True,
+            "batch": "01234567-89ab-cdef-0123-456789abcdef"}
+    two.verbs[A].quarantine(node=lies, **only)
+    assert two.link[lies].asked == [("quarantine", {**only, "names": {A: "gw-a", B: "gw-b"}})]
+
+
 def test_nothing_is_chosen_by_naming_nothing(two: Two) -> None:
     with pytest.raises(RequestRefused, match="No row was chosen"):
         two.verbs[A].sweep("discard")
