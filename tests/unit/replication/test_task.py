@@ -1,0 +1,38 @@
+"""Background tasks report their outcome, and a new run clears the last error."""
+
+from unittest.mock import MagicMock
+
+import pytest
+
+from flask_hsmx_cluster.replication import follow, verify
+from flask_hsmx_cluster.replication.catalog import SchemaMismatch
+from tests.waiting import within
+
+
+def outcome(task, *arguments):
+    task.begin(*arguments)
+    assert within(10, lambda: not task.under_way())
+    return task.state()
+
+
+def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
+    monkeypatch.setattr(verify, "verify", MagicMock(side_effect=[OSError("gone"), verify.VerifyResult((), 1.0)]))
+    task = verify.Verifying()
+    failed, done = (outcome(task, MagicMock, MagicMock, None, "") for _ in range(2))
+    assert (failed["error"], failed["result"], failed["under_way"]) == ("gone", None, False)
+    assert done["result"]["equal"] and done["began_at"] and done["ended_at"] and not done["error"]
+    assert set(failed) == set(done) == {"under_way", "error", "began_at", "ended_at", "progress", "result"}
+
+
+@pytest.mark.parametrize(("error", "stalled", "expected"), [
+    (SchemaMismatch("Missing.", "Migrate."), (), ("Missing.", "Migrate.")),
+    (SchemaMismatch("Missing.", "Migrate."), ("hsmx_cluster",), ("", "")),
+    (OSError(), (), ("OSError", "")),
+])
+def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
+    monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
+    follows = MagicMock()
+    task = follow.Following(MagicMock, MagicMock(), MagicMock(), follows)
+    failed, done = (outcome(task, MagicMock(stalled=stalled)) for _ in range(2))
+    assert (failed["error"], failed["remedy"]) == expected
+    assert (done["error"], done["remedy"], done["step"], follows.call_count) == ("", "", "", 1)
