@@ -161,7 +161,7 @@ class Cluster:
 
     def role(self) -> str:
         """Return ``standalone``, ``passive`` or ``active``."""
-        return str(self.hot.snapshot()["node"]["role"])
+        return self.hot.role
 
     def signing_key(self) -> Key:
         """Return the key that signs."""

@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -34,6 +34,7 @@ from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
 from .health_checks import database_is_silent, disk_is_low
+from .manager import DORMANT_S
 from .recovery_mode import RecoveryAPI
 from .scheduler import Jobs, Periodic
 from .store.background_writer import StoreWriter
@@ -42,7 +43,7 @@ from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-HEALTH_EVERY_S = {CauseKind.DATABASE: 1.0, CauseKind.DISK: 5.0}
+DATABASE_EVERY_S, DISK_EVERY_S = 1.0, 5.0
 #: An agent that restarts ends this long after it has said so, s: whoever asked gets the answer first.
 LEAVE_AFTER_S = 0.1
 #: systemd hears this often that an agent without a heartbeat lives, s.
@@ -106,22 +107,7 @@ def lock_state_dir(config: AgentConfig) -> int:
     return descriptor
 
 
-Check = Callable[[], tuple[bool, str]]
-
-
-def health_checks(
-    config: AgentConfig, directories: Callable[[], list[str]]
-) -> Iterator[tuple[str, CauseKind, Check]]:
-    """Yield name, kind of ill health, and work of each periodic check.
-
-    :param directories: what lies on the disks that must not be full.
-    """
-    yield "check the disk", CauseKind.DISK, lambda: disk_is_low(directories())
-    if config.database_url:
-        yield "check the database", CauseKind.DATABASE, partial(database_is_silent, config.database_url)
-
-
-def report(loop: HeartbeatLoop, kind: CauseKind, check: Check) -> str:
+def report(loop: HeartbeatLoop, kind: CauseKind, check: Callable[[], tuple[bool, str]]) -> str:
     """Carry out a check, tell the decision core, and return the result in words."""
     bad, words = check()
     loop.report_health(Cause(kind), bad)
@@ -179,8 +165,12 @@ def run(config: AgentConfig) -> None:
         signal.signal(number, stop)
     jobs.start_heartbeat(loop.run, ended.set)
     service.start()
-    for name, kind, check in health_checks(config, service.directories):
-        jobs.every(name, HEALTH_EVERY_S[kind], partial(report, loop, kind, check), apart=True)
+    check_disk = partial(report, loop, CauseKind.DISK, lambda: disk_is_low(service.directories()))
+    jobs.every("check the disk", DISK_EVERY_S, check_disk, apart=True)
+    if url := config.database_url:
+        check_database = partial(report, loop, CauseKind.DATABASE, lambda: database_is_silent(url))
+        period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_EVERY_S  # SQLite has no server that could fail
+        jobs.every("check the database", period_s, check_database, apart=True)
 
     def start_jobs(found: Periodic) -> None:
         for name, (period_s, work) in found.items():

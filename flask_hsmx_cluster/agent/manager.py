@@ -19,6 +19,8 @@ log = logging.getLogger(__name__)
 W = TypeVar("W", bound=WorkerProcess)
 #: How long a starting agent waits for a worker, s. It must adopt its addresses before their lease ends.
 START_TIMEOUT_S = 1.0
+#: Period of a job that the configuration leaves without work, s. Waking a job costs more than most jobs do.
+DORMANT_S = 60.0
 
 
 class Manager:

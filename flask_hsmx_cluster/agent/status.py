@@ -33,7 +33,7 @@ class AgentStatus(Agent):
             facts = self._store.peer()
             snapshot["peer"]["firmware"] = facts.firmware if facts else ""
             snapshot["peer"]["version"] = facts.version if facts else ""
-        not_in_force = self._not_in_force(snapshot, heads)
+        not_in_force = self._not_in_force(snapshot["node"]["role"], heads)
         if not_in_force is not None:
             self._say_not_in_force(snapshot, not_in_force)
         self._say_unfit(snapshot)
@@ -45,7 +45,7 @@ class AgentStatus(Agent):
         return {
             **snapshot,
             "cluster": None if heads is None else self._cluster_status(heads),
-            "alarms": self._alarms(snapshot, heads, not_in_force),
+            "alarms": snapshot["alarms"] + self._alarms(heads, not_in_force),
             "data": self._data_status(snapshot["data"]) if self._data and self._data.shared else None,
             "services": self._services.status() if self._services else None,
             "files": self._files.status() if self._files else None,
@@ -64,12 +64,12 @@ class AgentStatus(Agent):
         """
         seen, heads = self._hot.snapshot(), self._cluster.heads()
         found = {key: seen[key] for key in ("node", "peer", "readiness")}
-        not_in_force = self._not_in_force(seen, heads)
+        not_in_force = self._not_in_force(seen["node"]["role"], heads)
         if not_in_force is not None:
             found["node"] = {**seen["node"]}
             self._say_not_in_force(found, not_in_force)
         self._say_unfit(found)
-        return {**found, "alarms": self._alarms(seen, heads, not_in_force)}
+        return {**found, "alarms": seen["alarms"] + self._alarms(heads, not_in_force)}
 
     def _data_status(self, fast: dict[str, Any]) -> dict[str, Any]:
         slow = self._data.status() if self._data else {}
@@ -83,9 +83,9 @@ class AgentStatus(Agent):
             "conflict": heads.conflict is not None,
         }
 
-    def _not_in_force(self, snapshot: dict[str, Any], heads: Heads | None) -> ClusterError | None:
+    def _not_in_force(self, role: str, heads: Heads | None) -> ClusterError | None:
         """Return why this gateway takes no part in the cluster that it is in; None if it does, or is in none."""
-        if heads is None or snapshot["node"]["role"] != "standalone":
+        if heads is None or role != "standalone":
             return None
         return Replaced() if self._cluster.replaced else self._out_of_force
 
@@ -107,12 +107,14 @@ class AgentStatus(Agent):
             reasons = [*snapshot["readiness"]["reasons"], "The two gateways have different settings."]
             snapshot["readiness"] = {"ready": False, "reasons": reasons}
 
-    def _alarms(
-        self, snapshot: dict[str, Any], heads: Heads | None, not_in_force: ClusterError | None
-    ) -> list[dict[str, Any]]:
+    def _all_alarms(self) -> list[dict[str, Any]]:
+        heads = self._cluster.heads()
+        return self._hot.alarms() + self._alarms(heads, self._not_in_force(self._hot.role, heads))
+
+    def _alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> list[dict[str, Any]]:
         now, quarantine = boot_time_s(), self._desk.alarms() if self._desk else ()
         self._registry.update((*self._membership_alarms(heads, not_in_force), *quarantine), now)
-        found = [*snapshot["alarms"], *self._registry.as_dicts(now), *self._other_managers.registry.as_dicts(now)]
+        found = [*self._registry.as_dicts(now), *self._other_managers.registry.as_dicts(now)]
         for manager in self._managers:
             if heads is not None or manager is not self._arbiter:  # a standalone gateway needs no arbiter
                 found += manager.alarm_status()

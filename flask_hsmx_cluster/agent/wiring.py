@@ -25,18 +25,19 @@ from ..peer.join import Joining
 from ..peer.leave import Leaving
 from ..peer.path_mtu import PathMtu
 from ..peer.rpc import PeerRPC
-from ..pppoe.manager import PPPoEManager
+from ..pppoe.manager import PPPOE_JOB, PPPoEManager
 from ..preflight.runner import LocalPreflight
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
 from ..services.conntrack_monitor import ConntrackMonitor
 from ..services.manager import ServicesManager
+from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
 from .cluster import Cluster
 from .config import AgentConfig
 from .event_log import AlarmLog
-from .manager import Manager
+from .manager import DORMANT_S, Manager
 from .scheduler import Periodic
 from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess
@@ -49,6 +50,7 @@ OWN_ADDRESSES_EVERY_S = 5.0
 PREFERRED_EVERY_S = 5.0
 HOUSEKEEPING_EVERY_S = 60.0
 ALARMS_EVERY_S = 5.0
+PREFERRED_JOB = "preferred gateway"
 
 
 class Agent(ABC):
@@ -80,12 +82,9 @@ class Agent(ABC):
         arbiter: ArbiterManager | None = None,
         leave: Callable[[], None] = lambda: None,
     ) -> None:
-        self._config = config
-        self._store = store
-        self._hot = hot
-        self._leave = leave
-        self._job_report = job_report
-        self._arbiter = arbiter
+        self._config, self._store, self._hot, self._arbiter = config, store, hot, arbiter
+        self._job_report, self._soon, self._leave = job_report, soon, leave
+        self._seen_heads: Heads | None = None
         self._cluster = Cluster(config, store, hot, hand)
         self._exchange = PeerRPC(self._cluster, post)
         self._path_mtu = PathMtu(self._cluster, self._exchange, soon)
@@ -125,6 +124,9 @@ class Agent(ABC):
     def situation(self) -> dict[str, Any]: ...
 
     @abstractmethod
+    def _all_alarms(self) -> list[dict[str, Any]]: ...
+
+    @abstractmethod
     def _hand_over(self) -> dict[str, Any]: ...
 
     # -- start and jobs ---------------------------------------------------------------------------------------
@@ -155,6 +157,7 @@ class Agent(ABC):
 
     def _come_into_force(self) -> str:
         """Try again what was impossible at the start: network cards and ports may come up later than the agent."""
+        self._wake_dormant_jobs()
         cluster = self._cluster
         if cluster.replaced:
             return "stays out: this gateway was replaced"
@@ -177,6 +180,13 @@ class Agent(ABC):
                 self._store.record("applied", "info", "The cluster settings are in force now.", [])
             self._out_of_force = None
         return "in force"
+
+    def _wake_dormant_jobs(self) -> None:
+        """New settings may give them work."""
+        if (heads := self._cluster.heads()) != self._seen_heads:
+            self._seen_heads = heads
+            self._soon(PREFERRED_JOB)
+            self._soon(PPPOE_JOB)
 
     def step_aside(self) -> None:
         """The other gateways' heartbeats say that this one was replaced: release everything, and stay out."""
@@ -207,7 +217,8 @@ class Agent(ABC):
             "put settings in force": (IN_FORCE_EVERY_S, self._come_into_force),
             "own addresses": (OWN_ADDRESSES_EVERY_S, self._cluster.restore_own_addresses),
             "network managers": (WATCH_EVERY_S, self._look_at_managers),
-            "preferred gateway": (PREFERRED_EVERY_S, self._look_at_preference),
+            PREFERRED_JOB: (lambda: PREFERRED_EVERY_S if self._has_preferred() else DORMANT_S,
+                            self._look_at_preference),
             "housekeeping": (HOUSEKEEPING_EVERY_S, self._housekeep),
             "alarms": (ALARMS_EVERY_S, self._log_alarms),
             **{name: job for manager in self._managers for name, job in manager.periodic_jobs().items()},
@@ -232,7 +243,7 @@ class Agent(ABC):
         return f"{self._store.event_count()} events kept"
 
     def _log_alarms(self) -> str:
-        found = self.situation()["alarms"]
+        found = self._all_alarms()
         self._alarm_log.look(found, boot_time_s())
         return f"{len(found)} alarms"
 
@@ -240,10 +251,13 @@ class Agent(ABC):
         heads = self._cluster.heads()
         return self._other_managers.look(heads.applied.settings if heads else None)
 
+    def _has_preferred(self) -> bool:
+        heads = self._cluster.heads()
+        return heads is not None and bool(heads.applied.settings.advanced.preferred)
+
     def _look_at_preference(self) -> str:
         """While a renewal is under way the order of its steps says who is active."""
-        heads = self._cluster.heads()
-        if heads is None or not heads.applied.settings.advanced.preferred:
+        if not self._has_preferred():
             return "no gateway is preferred"
         why = "a renewal or an upgrade is under way" if self._renewal.under_way() else ""
         self._hot.block_return(why)

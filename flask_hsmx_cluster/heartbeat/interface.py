@@ -15,6 +15,13 @@ class HeartbeatService(Protocol):
     def snapshot(self) -> dict[str, Any]:
         """Return the fast half of a status: node, peer, paths, virtual_ips, alarms, readiness, data, counters."""
 
+    @property
+    def role(self) -> str:
+        """``standalone``, ``passive`` or ``active``. Unlike a snapshot, it does not wake the loop."""
+
+    def alarms(self) -> list[dict[str, Any]]:
+        """Return the alarms of a snapshot without waking the loop."""
+
     def apply(self, membership: Membership | None) -> None:
         """Take over a membership; None releases everything and makes this gateway standalone.
 

@@ -46,6 +46,7 @@ from .worker_clients import ArbiterClient, DatabaseClient, ServicesClient, Servi
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
+Client = DatabaseClient | ServicesClient | ArbiterClient
 #: The loop wakes at least this often, s.
 LONGEST_SLEEP_S = 0.5
 SLOW_TICK_S = 1.0
@@ -55,6 +56,7 @@ SLOW_EARLY_S = 0.2
 LOOK_EVERY_S = 10.0
 #: A wall-clock step larger than this is reported to whoever arms jobs by it, s.
 CLOCK_STEP_S = 0.5
+_ROLE_NAMES = {role: role.name.lower() for role in Role}
 
 
 class HeartbeatLoop:
@@ -85,6 +87,8 @@ class HeartbeatLoop:
         self._database = DatabaseClient(link, synchronous)
         self.services = ServicesClient(services, clerk.record)
         self._arbiter = arbiter or ArbiterClient(None)
+        clients: list[Client] = [self._database, self.services, self._arbiter]
+        self._readers = {client: partial(self._on_worker, client) for client in clients}
         self._standing = FreshnessTracker(clerk)
         self._udp_port = udp_port
         self._clock_stepped = clock_stepped
@@ -105,8 +109,7 @@ class HeartbeatLoop:
         #: Called on a thread of its own when the cluster has gone on without this gateway.
         self.step_aside: Callable[[], None] = lambda: None
         self._stepping_aside: threading.Thread | None = None
-        self.turns = 0
-        self.slowest_turn_s = 0.0
+        self._idle_role = ""  # set only while the loop sleeps, when the role cannot change
 
     # For other threads ----------------------------------------------------------------------------------
 
@@ -115,28 +118,28 @@ class HeartbeatLoop:
         return self._poll.call(work, timeout_s)
 
     def snapshot(self) -> dict[str, Any]:
-        def look() -> dict[str, Any]:
-            left_s, known = self._maintenance_left(), self._standing.known
-            return snapshot(self._session, self._alarms, left_s, self.clerk.dropped, known)
+        return self.call(lambda: snapshot(
+            self._session, self._alarms, self._maintenance_left(), self.clerk.dropped, self._standing.known
+        ))  # fmt: skip
 
-        return self.call(look)
+    @property
+    def role(self) -> str:
+        return self._idle_role or self.call(self._role)
+
+    def alarms(self) -> list[dict[str, Any]]:
+        return self._alarms.as_dicts(boot_time_s())
 
     def ports(self) -> list[dict[str, Any]]:
         shared = self.call(self._shared)
         return [port.as_dict(shared) for port in ports_now() if not is_virtual(port)]
 
     def peer_macs(self) -> dict[str, str]:
-        def read() -> dict[str, str]:
-            return self._session.peer_macs() if self._session else {}
-
-        return self.call(read)
+        return self.call(lambda: self._session.peer_macs() if self._session else {})
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
-        """Return the MACs that answer for an address; uses a socket of its own, not the loop's."""
         return look_for_one(self._book, port, address, timeout_s)
 
     def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-        """Return the MACs that answer for many addresses, over sockets of its own, not the loop's."""
         return look_for(self._book, wanted)
 
     def apply(self, membership: Membership | None) -> None:
@@ -193,23 +196,19 @@ class HeartbeatLoop:
         raise RequestRefused(f"There is no action {action!r}.")
 
     def report_health(self, cause: Cause, bad: bool) -> None:
-        """Take the result of a health check."""
-        self.call(lambda: self._session.tell(events.HealthReport(cause, bad)) if self._session else None)
+        if bad or ((session := self._session) and session.core.health.causes):  # else it would change nothing
+            self.call(lambda: self._session.tell(events.HealthReport(cause, bad)) if self._session else None)
 
     def block_return(self, why: str) -> None:
-        """Say what keeps the preferred gateway from taking over again; "": nothing."""
         self.call(lambda: self._session.tell(events.ReturnBlocked(why)) if self._session else None)
 
     def expect_settings(self) -> None:
-        """The other gateway is about to put other settings in force."""
         self.call(lambda: self._session.tell(events.SettingsExpected()) if self._session else None)
 
     def restore_maintenance(self, left_s: float) -> None:
-        """Go on with a maintenance that a restart interrupted."""
         self._maintenance_until = boot_time_s() + left_s
 
     def listen_to_children(self) -> None:
-        """Listen to a process of the agent's own that was started just now."""
         self.call(self._listen_to_children)
 
     def stop(self) -> None:
@@ -242,9 +241,9 @@ class HeartbeatLoop:
         while not self._stopping.is_set():
             session = self._session
             due = min(session.deadline(), slow_at) if session else slow_at
-            before = boot_time_s()
+            self._idle_role, before = self._role(), boot_time_s()
             ready = self._poll.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
-            now = boot_time_s()
+            self._idle_role, now = "", boot_time_s()
             take_turn(self._session, due, now, ready)
             self._poll.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):
@@ -256,8 +255,6 @@ class HeartbeatLoop:
                     self._clock_stepped()
                 wall_offset = offset
                 self._slow_tick(now)
-            self.turns += 1
-            self.slowest_turn_s = max(self.slowest_turn_s, boot_time_s() - now)
         self._poll.close()
         if self._session:
             self._session.close()
@@ -297,25 +294,13 @@ class HeartbeatLoop:
                 self._session.reconcile()
 
     def _listen_to_children(self) -> None:
-        for hand, reader in (
-            (self._database, self._on_replicator), (self.services, self._on_services),
-            (self._arbiter, self._on_arbiter),
-        ):  # fmt: skip
-            if (descriptor := hand.fileno()) is not None:
+        for client, reader in self._readers.items():
+            if (descriptor := client.fileno()) is not None:
                 self._poll.register_anew(descriptor, reader)
 
-    def _on_replicator(self) -> None:
-        self._take(self._database.receive(), self._on_replicator)
-
-    def _on_services(self) -> None:
-        self._take(self.services.receive(), self._on_services)
-
-    def _on_arbiter(self) -> None:
-        self._take(self._arbiter.receive(), self._on_arbiter)
-
-    def _take(self, found: list[events.Event] | None, own: Callable[[], None]) -> None:
-        if found is None:  # the child has gone: its descriptor is closed, and so out of the poll
-            self._poll.forget(own)
+    def _on_worker(self, client: Client) -> None:
+        if (found := client.receive()) is None:  # the worker has ended, and its closed descriptor has left the poll
+            self._poll.forget(self._readers[client])
             return
         for event in found:
             if self._session:
@@ -361,31 +346,14 @@ class HeartbeatLoop:
         else:
             core = Core(core_plan, self._start(membership, lease), boot_time_s())
         session = self._session = NodeRuntime(
-            membership,
-            core,
-            codec,
-            self._requests,
-            self.clerk,
-            self._reigns,
-            lease,
-            udp,
-            ethernet,
-            watched,
+            membership, core, codec, self._requests, self.clerk, self._reigns, lease, udp, ethernet, watched,
             {name: found[name].index if name in found else 0 for name in names},
             frozenset(str(address) for address in membership.settings.advanced.references),
-            self._handover_ended,
-            self._database,
-            self.services,
-            Announcer(FrameSender()),
-            self._monitor.hear_additions,
+            self._handover_ended, self._database, self.services, Announcer(FrameSender()), self._monitor.hear_additions,
             tuple(sorted(by_port.keys() - found.keys())),
-            former=former,
-            asking=asking,
-            advertiser=advertiser,
-            arbiter=self._arbiter,
-            dismissal=topology.dismissal_for(membership),
-            dismissed=self._dismissed,
-        )
+            former=former, asking=asking, advertiser=advertiser, arbiter=self._arbiter,
+            dismissal=topology.dismissal_for(membership), dismissed=self._dismissed,
+        )  # fmt: skip
         self._monitor.hear_additions(core.role is not Role.ACTIVE)
         for name, index in session.link_index.items():
             link = there.get(name)
@@ -459,8 +427,7 @@ class HeartbeatLoop:
             self._session.take_leave()
 
     def _forget_sockets(self, session: NodeRuntime) -> None:
-        children = (self._database, self.services, self._arbiter)
-        self._poll.keep_only((self._monitor.fileno(), *(child.fileno() for child in children)))
+        self._poll.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
         session.close()
 
     def _register_session(self, session: NodeRuntime) -> None:
@@ -479,6 +446,9 @@ class HeartbeatLoop:
             self._stepping_aside = threading.Thread(target=self.step_aside, name="step aside", daemon=True)
             self._stepping_aside.start()
 
+    def _role(self) -> str:
+        return _ROLE_NAMES[self._session.core.role] if self._session else "standalone"
+
     def _shared(self) -> frozenset[str]:
         if self._session is None:
             return frozenset()
@@ -493,9 +463,8 @@ class HeartbeatLoop:
 
     def _leave_for_restart(self, within_s: float) -> dict[str, Any]:
         """Lease the addresses for that long, and fall silent: this process must end now."""
-        if self.call(lambda: self._session is None):
-            return {"within_s": within_s}
-        self._ask_core(events.RestartRequested(within_s))
+        if self.call(lambda: self._session is not None):
+            self._ask_core(events.RestartRequested(within_s))
         return {"within_s": within_s}
 
     def _hand_over(self, motive: HandoverReason) -> dict[str, Any]:

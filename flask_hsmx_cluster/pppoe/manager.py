@@ -9,7 +9,7 @@ import re
 from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.manager import Manager
+from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
@@ -17,6 +17,7 @@ from ..peer.rpc import PeerRPC
 from ..services.manager import ServicesManager
 from . import config
 
+PPPOE_JOB = "PPPoE: look"
 LOOK_EVERY_S = 1.0
 #: The other gateway is told sessions again after a failure only this much later, s.
 SHARE_AGAIN_S = 10.0
@@ -39,7 +40,11 @@ class PPPoEManager(Manager):
         exchange.handle("pppoe_sessions", lambda _sender, told: self._on_sessions(told.get("sessions")))
 
     def periodic_jobs(self) -> Periodic:
-        return {"PPPoE: look": (lambda: self._services.every(LOOK_EVERY_S), self.look)}
+        return {PPPOE_JOB: (self._period_s, self.look)}
+
+    def _period_s(self) -> float:
+        heads = self._cluster.heads()
+        return LOOK_EVERY_S if self._states or self._shared or (heads and heads.applied.settings.pppoe) else DORMANT_S
 
     def status(self) -> list[dict[str, Any]]:
         """Return how the connections are on this gateway."""

@@ -57,12 +57,12 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def periodic_jobs(self) -> Periodic:
         return {
-            "services: set-up": (lambda: self.every(SET_UP_EVERY_S), self.set_up),
-            "services: look": (lambda: self.every(LOOK_EVERY_S), self.look),
+            "services: set-up": (lambda: self._period_s(SET_UP_EVERY_S), self.set_up),
+            "services: look": (lambda: self._period_s(LOOK_EVERY_S), self.look),
             **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
         }
 
-    def every(self, period_s: float) -> float:
+    def _period_s(self, period_s: float) -> float:
         """Return how often something is done, s: seldom where nothing follows the role."""
         return period_s if self._client.follow else IDLE_EVERY_S
 

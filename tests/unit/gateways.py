@@ -105,6 +105,9 @@ class FakeHot:
             "counters": {},
         }
 
+    def alarms(self) -> list[dict[str, Any]]:
+        return list(self.snapshot()["alarms"])
+
     def expect_settings(self) -> None:
         self.expected += 1
 

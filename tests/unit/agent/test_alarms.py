@@ -50,3 +50,25 @@ def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
     assert hand.since == -1.0
     hand.seen(True, "")
     assert hand.since > 0
+
+
+def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.b.service.step_aside()
+    monkeypatch.setattr(world.b.hot, "alarms", list)
+    monkeypatch.setattr(world.b.hot, "snapshot", None)
+    assert world.b.service.periodic_jobs()["alarms"][1]() == "1 alarms"
+
+
+def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
+    service, woken = world.a.service, []
+    service._soon = woken.append
+    jobs = service.periodic_jobs()
+    jobs["put settings in force"][1]()
+    woken.clear()
+    present = service.settings()
+    present["settings"]["advanced"]["preferred"] = present["node_id"]
+    assert jobs["preferred gateway"][0]() == 60
+    service.propose(present["settings"], present["revision"])
+    for _ in range(2):
+        jobs["put settings in force"][1]()
+    assert woken == ["preferred gateway", "PPPoE: look"] and jobs["preferred gateway"][0]() == 5

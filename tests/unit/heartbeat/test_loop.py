@@ -15,7 +15,8 @@ import pytest
 from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.decision.events import Announce, HandoverEnded, Renew
-from flask_hsmx_cluster.decision.model import HandoverReason, Role
+from flask_hsmx_cluster.decision.health import Health
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
 from flask_hsmx_cluster.errors import NetworkError, RequestRefused
 from flask_hsmx_cluster.heartbeat import loop as heartbeat_loop
 from flask_hsmx_cluster.heartbeat import topology
@@ -217,17 +218,29 @@ def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_o
     loop: HeartbeatLoop,
 ) -> None:
     ours, theirs = socket.socketpair()
-    loop.services = SimpleNamespace(fileno=ours.fileno, receive=lambda: None)  # type: ignore[assignment]
+    loop.services.fileno = ours.fileno  # type: ignore[method-assign]
     loop._listen_to_children()
     loop._listen_to_children()
     number = ours.detach()
     again, far = socket.socketpair()
     os.dup2(again.fileno(), number)  # closes the one before, which leaves the poll unnoticed
     again.close()
-    loop.services = SimpleNamespace(fileno=lambda: number, receive=lambda: None)  # type: ignore[assignment]
+    loop.services.fileno = lambda: number  # type: ignore[method-assign]
     loop._listen_to_children()
     far.send(b"x")
     assert [reader.args for reader in loop._poll.wait(5)] == [(number,)]  # type: ignore[attr-defined]
     for one in (theirs, far):
         one.close()
     os.close(number)
+
+
+def test_the_loop_is_woken_only_for_health_reports_that_matter(
+    loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    direct(loop, monkeypatch)
+    disk, health, reports = Cause(CauseKind.DISK), Health(), []
+    loop._session = SimpleNamespace(core=SimpleNamespace(health=health), tell=reports.append)  # type: ignore[assignment]
+    for bad in (False, True, False):
+        loop.report_health(disk, bad)
+        health.report(disk, bad, 0.0)
+    assert [report.bad for report in reports] == [True, False]
