@@ -1,4 +1,4 @@
-"""The verbs: what the control socket can ask of this gateway's agent, with validated arguments."""
+"""The verbs of the control socket. Their arguments are already validated."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ MAX_EVENTS_SIZE = 200_000
 class AgentAPI(AgentStatus, DataVerbs):
     """One method for each verb; the control server finds it by name. Thread-safe: each caller has its own thread."""
 
-    # -- verbs that only look ---------------------------------------------------------------------------------
+    # -- verbs that only read -----------------------------------------------------------------------------------
 
     def settings(self) -> dict[str, Any]:
         heads = self._cluster.heads()
@@ -59,9 +59,9 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     def peer_ports(self) -> dict[str, Any]:
         target = self._exchange.peer()
-        told = self._exchange.ask("ports", target=target)
+        reply = self._exchange.ask("ports", target=target)
         try:
-            ports = [dict(port) for port in checks.ports_from(told.get("ports"))]
+            ports = [dict(port) for port in checks.ports_from(reply.get("ports"))]
         except ValueError:
             raise PeerUnavailable("The other gateway's ports cannot be read.", "Are both up to date?") from None
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
@@ -131,10 +131,10 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     def leave(self, force: bool = False) -> dict[str, Any]:
         left = self._leaving.leave(force)
-        for side in (self._data, self._services):
-            if side is not None:
-                with suppress(ClusterError, OSError):  # its job goes on with it
-                    side.set_up()  # at once: an agent that is stopped next would leave something behind
+        for manager in (self._data, self._services):
+            if manager is not None:
+                with suppress(ClusterError, OSError):  # the job tries again
+                    manager.set_up()  # at once: an agent that is stopped next would leave something behind
         return left
 
     def replace(self) -> dict[str, Any]:
@@ -155,7 +155,7 @@ class AgentAPI(AgentStatus, DataVerbs):
         return self._hot.request("failover")
 
     def _demand_same_settings(self) -> None:
-        """Raise if the other gateway would serve by former settings: nobody would answer on new addresses."""
+        """Refuse if the peer has older settings: it would not serve new addresses."""
         if (unfit := self._revisions.unfit) is not None:
             raise RequestRefused(f"The other gateway has other settings. {unfit.message}", unfit.remedy)
         if (undelivered := self._revisions.undelivered) is not None and self._cluster.require_heads().pending:

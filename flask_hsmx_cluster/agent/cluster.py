@@ -1,4 +1,4 @@
-"""This gateway's membership: node store and hot side kept in step, for all that change it."""
+"""This gateway's membership. Keeps the node store and the heartbeat loop consistent."""
 
 from __future__ import annotations
 
@@ -34,32 +34,31 @@ log = logging.getLogger(__name__)
 #: How long a change waits for another one to end, s.
 CHANGE_TIMEOUT_S = 2.0
 
-#: The kind of port whose MAC says which machine this is. Those of virtual devices are drawn anew at each boot, or alike
-#: on both gateways.
+#: The kind of port whose MAC identifies the machine. Virtual devices have random MACs, or the same on both gateways.
 _CARD = "ethernet"
 
 
 class Cluster:
-    """Who this gateway is and what it is a member of.
+    """This gateway's identity and membership.
 
     :param state_lock: held while heads are read, changed and stored; never while the other gateway is asked.
-    :param hand: sets own addresses; replaced in tests.
+    :param setter: sets own addresses; replaced in tests.
     """
 
     def __init__(
-        self, config: AgentConfig, store: NodeStore, hot: HeartbeatService, hand: AddressSetter | None = None
+        self, config: AgentConfig, store: NodeStore, hot: HeartbeatService, setter: AddressSetter | None = None
     ) -> None:
         self.config = config
         self.store = store
         self.hot = hot
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
-        self._own = InterfaceManager(config.state_dir, store.record, config.own_addresses == "host", hand)
+        self._own = InterfaceManager(config.state_dir, store.record, config.own_addresses == "host", setter)
         self.table = PacketTable(config.firewall == "table", store.record)
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False
-        self._copied = False  # the same, be it in a cluster or not
-        #: The other gateway's last known PPPoE sessions, as it told them.
+        self._copied = False  # like ``foreign``, but also outside of a cluster
+        #: The PPPoE sessions that the peer reported last.
         self.peer_sessions: list[dict[str, Any]] = []
         #: Kinds of links that drop large packets while another one carries them.
         self.avoided: frozenset[str] = frozenset()
@@ -69,7 +68,7 @@ class Cluster:
     def identify(self) -> None:
         """Find out whether this machine is the one that the node store belongs to."""
         former, self._copied = self.foreign, not self.store.identify(self._machine_id(), self._macs())
-        # In a firmware image an agent may have run, too; outside of a cluster there is nothing to stay out of.
+        # An agent may have run in the firmware image. That matters only for a cluster member.
         member = self.store.heads() is not None or self.store.joining() is not None
         self.foreign = self._copied and member
         if self.foreign and not former:
@@ -181,7 +180,7 @@ class Cluster:
     def membership(
         self, heads: Heads | None = None, keys: Sequence[Key] = (), claim: bool = False
     ) -> Membership | None:
-        """Return what the hot side is to take over; None outside of a cluster, and for a gateway that was replaced."""
+        """Return the membership for the heartbeat loop; None outside of a cluster, or after a replacement."""
         heads = heads or self.heads()
         keys = tuple(keys) or self.store.keys()
         if heads is None or self._retired(keys):
@@ -214,15 +213,15 @@ class Cluster:
             self._change_lock.release()
 
     def put_in_force(self, heads: Heads, keys: Sequence[Key] | None = None, claim: bool = False) -> None:
-        """Bring settings into force: the kernel first, then the disk. If either refuses, all is as before.
+        """Apply settings to the kernel, then store them. Roll back if either fails.
 
-        New own addresses come before what binds to them, old ones go when nothing does any more.
+        New own addresses are added before sockets bind to them. Old ones are removed afterwards.
 
-        :raises ClusterError: why it was refused.
+        :raises ClusterError: the settings were refused.
         """
         former = self.membership()
         if self.table.wanted:
-            self.keep_table(heads)  # before anything comes from addresses that are new
+            self.keep_table(heads)  # before packets arrive from new addresses
         wanted = interfaces_config.stated(heads.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
@@ -231,7 +230,9 @@ class Cluster:
             except BaseException:
                 self._restore(former)
                 raise
-        self._place_anew(interfaces_config.stated(former.settings.interfaces, self.node_id) if former else {}, wanted)
+        self._reapply_shared(
+            interfaces_config.stated(former.settings.interfaces, self.node_id) if former else {}, wanted
+        )
 
     def reapply(self) -> None:
         """Apply the membership again, so that the decision core learns which workers take part in a takeover."""
@@ -239,15 +240,15 @@ class Cluster:
             if (membership := self.membership()) is not None:
                 self.hot.apply(membership)
 
-    def _place_anew(self, former: Addresses, present: Addresses) -> None:
-        """A shared address is a single host's while an own one of its network is beside it: that one may have gone."""
+    def _reapply_shared(self, former: Addresses, present: Addresses) -> None:
+        """Apply shared addresses again: they are host addresses only while an own address is in their network."""
         membership = self.membership()
         changed = {port for port, addresses in present.items() if addresses != former.get(port)}
         if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
             return
         try:
             self.hot.apply(membership)
-        except ClusterError as error:  # the settings are in force: nothing goes back
+        except ClusterError as error:  # too late for a rollback
             self.store.record("apply_failed", "warning", "Shared addresses are not placed anew.", [error.message])
 
     def _restore(self, former: Membership | None) -> None:
@@ -310,13 +311,15 @@ class Cluster:
         """Bring our own packet rules in line with the settings in force, and those that are about to be."""
         if not self.table.wanted:
             return self.table.keep((), ())
-        revisions = [one for heads in (self.heads(), coming) if heads is not None
-                     for one in (heads.applied, heads.prepared, heads.there)]
+        revisions = [revision for heads in (self.heads(), coming) if heads is not None
+                     for revision in (heads.applied, heads.prepared, heads.there)]
         return self.table.keep(self.services(), sources_of(self.node_id, revisions))
 
     def resume(self) -> None:
-        """Drop what an interrupted change left prepared: its author applies first, so it is in force nowhere, or
-        the next exchange brings it. Where that cannot be written, as on a full disk, the next change drops it.
+        """Drop a revision that an interrupted change left prepared.
+
+        Its author applies first, so it is either in force nowhere, or the next synchronisation brings it. If the store
+        cannot be written, the next change drops it.
         """
         with self.state_lock:
             heads = self.heads()
@@ -326,10 +329,9 @@ class Cluster:
                 except StoreError as error:
                     log.error("An interrupted change of the settings was not dropped: %s", error.message)
 
-    # -- what is told to the other gateway --------------------------------------------------------------------
+    # -- facts for the peer -------------------------------------------------------------------------------------
 
     def peer_facts_of_self(self) -> PeerFacts:
-        """Return what the other gateway should know about this one."""
         return PeerFacts(
             self.node_id,
             self.config.node_name,
@@ -340,7 +342,7 @@ class Cluster:
         )
 
     def facts(self, ports: Sequence[dict[str, Any]]) -> Facts:
-        """Return what this gateway tells while pairing."""
+        """Return the facts that this gateway sends while pairing."""
         heads = self.heads()
         return Facts(
             node_id=self.node_id,

@@ -14,20 +14,20 @@ from ..decision.active import GRANTED_WORDS
 from ..decision.model import HandoverReason
 
 log = logging.getLogger(__name__)
-#: Events of which an alarm tells if they last: kinds.
+#: Kinds of events whose condition raises an alarm if it lasts.
 ALARMED = frozenset({
     "clone", "conflict", "data_late", "data_stale", "degraded", "follow_failed", "foreign_machine", "hold", "peer_lost",
     "peer_stopped", "quarantined", "service_failed", "settings_conflict", "wait", "was_replaced",
 })  # fmt: skip
-#: Ends of the words about a gateway that became active as somebody wanted, or for the first time.
+#: Endings of the event ``active`` after a requested or first activation.
 ORDINARY = (
     *(words for motive, words in GRANTED_WORDS.items() if motive is not HandoverReason.HEALTH),
     "this gateway has just created the cluster", "it is the only gateway of its cluster",
     "the agent was restarted and its lease is still valid",
 )  # fmt: skip
-#: Alarms of which nobody need do anything.
+#: Alarms that need no action.
 CALM = frozenset({"restart"})
-#: An alarm is written when it has lasted this long, s; one that another explained, when it outlives that by this long.
+#: An alarm is logged after lasting this long, s. One that another alarm explained must outlive it by this long.
 LASTS_S, OUTLIVES_S = 4.0, 30.0
 
 
@@ -49,9 +49,9 @@ def _level(severity: str) -> int:
 
 
 class AlarmLog:
-    """Writes to the log when an alarm begins, becomes critical and is over.
+    """Logs when an alarm is raised, becomes critical and is cleared.
 
-    What is over a moment later is not written, nor what another alarm explains: people read of each cause once.
+    Brief alarms and those that another alarm explains are skipped, so each cause appears once.
     """
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class AlarmLog:
 
         :param now: boot time, s.
         """
-        before, alarms = self._present, {one["key"]: one for one in found}
+        before, alarms = self._present, {alarm["key"]: alarm for alarm in found}
         self._present = {key: before.get(key) or _Present(now + LASTS_S) for key in alarms}
         for key, alarm in alarms.items():
             level = logging.INFO if key in CALM else _level(alarm["severity"])
@@ -73,7 +73,7 @@ class AlarmLog:
 
 @dataclass
 class _Present:
-    """An alarm that there is.
+    """The log state of a raised alarm.
 
     :ivar due: when it is written, boot time in s.
     :ivar level: at which it was written; 0: it was not.
@@ -91,7 +91,7 @@ class _Present:
             self.level, self.text = level, alarm["text"]
 
     def over(self) -> None:
-        if self.level:  # whoever read of its begin reads of its end
+        if self.level:  # a logged alarm also gets its end logged
             log.log(min(self.level, logging.WARNING), "Over: %s", self.text)
 
 

@@ -1,6 +1,6 @@
 """Builds the agent, runs it and shuts it down. ``flask cluster agent`` starts it.
 
-Joins the fast half (:mod:`..heartbeat.loop`) and the slow half (:mod:`.api`) under one APScheduler.
+The heartbeat loop and the managers' jobs run under one APScheduler.
 """
 
 from __future__ import annotations
@@ -44,26 +44,23 @@ from .workers import FilesProcess, ReplicatorProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 DATABASE_EVERY_S, DISK_EVERY_S = 1.0, 5.0
-#: An agent that restarts ends this long after it has said so, s: whoever asked gets the answer first.
+#: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
-#: systemd hears this often that an agent without a heartbeat lives, s.
+#: Period of systemd's watchdog ping in recovery mode, s.
 WATCHDOG_EVERY_S = 1.0
-#: A store that is not damaged, but cannot be used, may be usable a little later, s: a disk was full, or not there.
+#: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
 LOOK_AGAIN_S = 10.0
-#: Exit status after an error: the service manager starts the agent anew, which goes on with its reign within the lease.
+#: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
 EXIT_FAILED = 70
 #: A thread that waits for the interpreter must not wait long: the heartbeat is one of them.
 SWITCH_INTERVAL_S = 0.0005
 
 
-# When the agent is to end: a thread of it says so, or a signal.
-
-
 class Shutdown:
-    """What the main thread waits for.
+    """An event that a thread or a signal sets to end the agent.
 
-    The kernel may hand a signal to any thread, and Python's own handlers run in the main thread alone: one that waits
-    for a lock sleeps on. So it waits for a pipe instead, into which the signal is written wherever it has arrived.
+    The kernel may deliver a signal to any thread, but Python runs handlers only in the main thread, and does not wake
+    it from a lock. So the main thread waits on a pipe to which every signal is written.
     """
 
     def __init__(self) -> None:
@@ -75,11 +72,11 @@ class Shutdown:
     def set(self) -> None:
         """End the waiting; to be called from any thread, and from handlers of signals."""
         self._set = True
-        with suppress(BlockingIOError):  # there is enough to be read
+        with suppress(BlockingIOError):  # a full pipe wakes the reader anyway
             os.write(self._written, b"\0")
 
     def wait(self) -> None:
-        """Return when it is to end. Of the main thread alone."""
+        """Block until the event is set. Main thread only."""
         while not self._set:
             os.read(self._read, 4096)
 
@@ -127,12 +124,12 @@ def run(config: AgentConfig) -> None:
     link = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
     stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
-    hand = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
+    client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
     loop = HeartbeatLoop(
         clerk, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=link,
-        synchronous=config.synchronous, services=services, arbiter=hand,
+        synchronous=config.synchronous, services=services, arbiter=client,
     )  # fmt: skip
-    arbiter = ArbiterManager(stated, hand, loop.listen_to_children) if stated else None
+    arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
     files = FilesProcess(config.log_level)
     ended, stopped, leaving = Shutdown(), threading.Event(), threading.Event()
 
@@ -149,7 +146,7 @@ def run(config: AgentConfig) -> None:
         soon=jobs.soon, leave=leave, arbiter=arbiter, post=partial(post, stalled=set()),
     )  # fmt: skip
 
-    for role in ("active", "passive"):  # at once: a gateway that is active copies no files over its own any more
+    for role in ("active", "passive"):  # at once: an active gateway must stop pulling files
         clerk.when(role, partial(jobs.soon, SET_UP))
 
     loop.step_aside = service.step_aside
@@ -203,7 +200,7 @@ def run(config: AgentConfig) -> None:
 
 
 def run_damaged(config: AgentConfig, error: StoreError) -> None:
-    """Say what is wrong with the node store, to whoever asks, until SIGTERM, SIGINT or the repair."""
+    """Run in recovery mode until SIGTERM, SIGINT or the repair."""
     log.critical("%s %s", error.message, error.remedy)
     ended = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

@@ -1,6 +1,6 @@
-"""What an agent does whose node store cannot be read: it is no member of any cluster, says why, and can be repaired.
+"""The agent's mode when the node store is unreadable: it reports the error and offers a repair.
 
-Nothing in a damaged store is believed, and nothing is guessed: this gateway holds no address and sends no heartbeat.
+A damaged store is not trusted, so this gateway holds no address and sends no heartbeat.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from ..errors import RequestRefused
 from .store.sqlite import StoreDamaged, StoreError
 from .store.store import FILE_NAME
 
-#: What SQLite keeps beside the file.
+#: Suffixes of SQLite's files.
 COMPANIONS = ("", "-wal", "-shm", "-journal")
 
 
 class RecoveryAPI:
-    """Answers every verb with what is wrong, but for the one that repairs it.
+    """Answers every verb except ``repair`` with the store's error.
 
     :param error: what is wrong with the store.
     :param leave: ends this process; the service manager starts a new one.
@@ -31,9 +31,9 @@ class RecoveryAPI:
         self._leave = leave
 
     def repair(self) -> dict[str, Any]:
-        """Put the store aside, and begin anew: as a gateway of no cluster."""
+        """Archive the store and restart as a standalone gateway."""
         if not isinstance(self._error, StoreDamaged):
-            raise self._error  # another version, a full disk, a second agent: beginning anew would mend none of it
+            raise self._error  # a new store would not fix a version mismatch, a full disk or a second agent
         kept = put_aside(self._state_dir)
         self._leave()
         return {"kept": str(kept)}
@@ -46,9 +46,9 @@ class RecoveryAPI:
 
 
 def put_aside(state_dir: Path) -> Path:
-    """Rename the store and what belongs to it, and return its new name: somebody may want to look into it.
+    """Rename the store's files for later inspection, and return the new name.
 
-    :raises RequestRefused: the directory does not let it.
+    :raises RequestRefused: they cannot be renamed.
     """
     names = (state_dir / f"{FILE_NAME}.damaged-{number}" for number in itertools.count(1))
     kept = next(name for name in names if not name.exists())

@@ -58,10 +58,7 @@ class AgentStatus(Agent):
         }
 
     def situation(self) -> dict[str, Any]:
-        """Return of a status what notifications go by, every few seconds: node, peer, readiness and alarms.
-
-        It asks no database and copies little.
-        """
+        """Return node, peer, readiness and alarms for notifications. It reads no database and copies little."""
         seen, heads = self._hot.snapshot(), self._cluster.heads()
         found = {key: seen[key] for key in ("node", "peer", "readiness")}
         not_in_force = self._not_in_force(seen["node"]["role"], heads)
@@ -90,7 +87,7 @@ class AgentStatus(Agent):
         return Replaced() if self._cluster.replaced else self._out_of_force
 
     def _say_not_in_force(self, snapshot: dict[str, Any], why: ClusterError) -> None:
-        """Say of the hot side, which knows of no cluster, what is behind that. Its role stays what it is."""
+        """Explain why the heartbeat loop reports a cluster member as standalone."""
         now = boot_time_s()  # a gateway is replaced at any time; other causes are there from the agent's start
         since_s = self._registry.age_s("replaced", now) if isinstance(why, Replaced) else now - self._started_at
         snapshot["node"] |= {
@@ -102,7 +99,7 @@ class AgentStatus(Agent):
         snapshot["readiness"] = {"ready": False, "reasons": ["The cluster settings are not in force on this gateway."]}
 
     def _say_unfit(self, snapshot: dict[str, Any]) -> None:
-        """Say of the hot side, which knows its own settings only, that the other gateway would serve by former ones."""
+        """Report differing settings as not ready. The heartbeat loop knows only the local settings."""
         if self._revisions.unfit or self._revisions.undelivered:
             reasons = [*snapshot["readiness"]["reasons"], "The two gateways have different settings."]
             snapshot["readiness"] = {"ready": False, "reasons": reasons}

@@ -56,15 +56,14 @@ PREFERRED_JOB = "preferred gateway"
 class Agent(ABC):
     """Everything in the agent but the heartbeat loop. :mod:`.status` and :mod:`.api` add the verbs.
 
-    :param job_report: returns the agent's periodic jobs as the verb ``status`` shows them.
-    :param post: sends bytes to the other gateway; replaced in tests.
-    :param link: the replicator, which also knows whether the database is shared; None: it never is.
-    :param services: the process of services and hooks and the loop's hand on it; None: nothing follows the role.
-    :param files: the process of files; None: none are kept as one.
-    :param soon: has one of the jobs run now.
+    :param job_report: returns the periodic jobs as the verb ``status`` shows them.
+    :param post: sends bytes to the peer; replaced in tests.
+    :param link: the replicator; None: the database is never shared.
+    :param services: the services worker and the loop's client of it; None: nothing follows the role.
     :param hand: sets own addresses; replaced in tests.
-    :param arbiter: a third party that is asked in doubt; None: there is none.
-    :param leave: ends this process, and nothing else.
+    :param files: the files worker; None: no files are synchronised.
+    :param soon: runs a job now.
+    :param leave: ends this process without a handover.
     """
 
     def __init__(
@@ -132,7 +131,7 @@ class Agent(ABC):
     # -- start and jobs ---------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Come up as what this gateway was: find out who it is, go on with its maintenance and its membership."""
+        """Identify this machine, and resume its maintenance and its membership."""
         self._cluster.identify()
         self._get_ready()
         membership = self.membership()
@@ -142,21 +141,21 @@ class Agent(ABC):
             self._hot.apply(membership)
         except ClusterError as error:
             self._out_of_force = error
-            self._store.store_event(  # the alarm tells the log
+            self._store.store_event(  # the alarm is logged instead
                 "apply_failed", "critical", "The cluster settings cannot be put in force.", [error.message]
             )
 
     def _get_ready(self) -> None:
-        """Do what comes before a membership is put in force."""
+        """Prepare everything that a membership needs."""
         self._cluster.resume()
-        self._cluster.restore_own_addresses()  # before what binds to them
+        self._cluster.restore_own_addresses()  # before sockets bind to them
         self._restore_maintenance()
         for manager in (self._arbiter, self._data, self._services):
             if manager:
                 manager.begin()
 
     def _come_into_force(self) -> str:
-        """Try again what was impossible at the start: network cards and ports may come up later than the agent."""
+        """Retry a failed start: network cards and ports may come up later than the agent."""
         self._wake_dormant_jobs()
         cluster = self._cluster
         if cluster.replaced:
@@ -189,11 +188,11 @@ class Agent(ABC):
             self._soon(PPPOE_JOB)
 
     def step_aside(self) -> None:
-        """The other gateways' heartbeats say that this one was replaced: release everything, and stay out."""
+        """Release everything and stay out: heartbeats show that this gateway was replaced."""
         self._cluster.step_aside()
 
     def stop(self) -> None:
-        """End what this service has started."""
+        """Abort the notifications that are being sent."""
         self._notifier.stop()
 
     def directories(self) -> list[str]:
@@ -225,7 +224,7 @@ class Agent(ABC):
         }
 
     def data_jobs(self) -> Periodic:
-        """Return the same of the jobs that there are once the database is shared."""
+        """Return the jobs that start once the database is shared."""
         return {
             **(self._data.data_jobs() if self._data else {}),
             **(self._desk.periodic_jobs() if self._desk else {}),
@@ -256,7 +255,7 @@ class Agent(ABC):
         return heads is not None and bool(heads.applied.settings.advanced.preferred)
 
     def _look_at_preference(self) -> str:
-        """While a renewal is under way the order of its steps says who is active."""
+        """Block the failback during a renewal, whose steps decide which gateway is active."""
         if not self._has_preferred():
             return "no gateway is preferred"
         why = "a renewal or an upgrade is under way" if self._renewal.under_way() else ""
@@ -272,5 +271,5 @@ class Agent(ABC):
         until = self._store.maintenance_until()
         try:
             return until.left_s() if until is not None else 0.0
-        except ValueError:  # what cannot be read is over
+        except ValueError:  # an unreadable deadline counts as expired
             return 0.0

@@ -1,8 +1,7 @@
-"""The agent's handles on its worker processes: it starts, asks and restarts them.
+"""The agent's handles on its worker processes. The workers' end is :mod:`..worker`.
 
-Two sockets lead there. On the *prompt* one the heartbeat loop sends and never waits; answers come when they come. On
-the *patient* one other threads ask and wait. A child that has died is started again, by a job; meanwhile whatever is
-asked of it has failed. (The child's end is :mod:`..worker`.)
+Each worker has two sockets. The heartbeat loop uses the *prompt* one and never blocks. Other threads use the *patient*
+one and wait for replies. A job restarts a dead worker; until then all requests fail.
 """
 
 from __future__ import annotations
@@ -30,35 +29,32 @@ from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-#: What is asked on the patient socket may take this long, s.
+#: Default timeout of a request on the patient socket, s.
 ASK_TIMEOUT_S = 20.0
-#: A process that has not ended by then is ended, s; that of a test, for which somebody waits, sooner.
+#: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
 SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
-#: It gives up by itself so much earlier, s.
+#: The sender's own timeout is this much shorter, s.
 EARLIER_S = 10.0
-#: Of what it prints that much is read, bytes.
+#: Limit on the sender's output, bytes.
 OUTPUT_MOST = 65536
-#: util-linux's: what talks to the outside has none of the agent's capabilities.
+#: Processes that talk to the outside run without the agent's capabilities.
 BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
-#: A process that has not ended by then is ended, s; it gives up by itself before.
+#: The certificate probe is killed after this time, s. Its own timeout is shorter.
 PROBE_TIMEOUT_S = 8.0
-#: To a port on this machine a connection is there at once, s.
+#: Timeout of a connection to a local port, s.
 CONNECT_S = 1.0
 
 
 class WorkerDown(ClusterError):
-    """A process of the agent's own does not run, or did not answer in time."""
+    """A worker does not run, or did not answer in time."""
 
     code = "child_down"
 
 
 class WorkerProcess:
-    """Starts a process of the agent's own and talks to it.
+    """Starts a worker and talks to it."""
 
-    :param log_level: the child's.
-    """
-
-    #: The module that is run, what people call the process, what it stands for, and where to look if that is silent.
+    #: The module to run; for error messages, the names of the process and of its subject, and the remedy.
     MODULE: ClassVar[str]
     NAME: ClassVar[str]
     WHAT: ClassVar[str]
@@ -104,10 +100,10 @@ class WorkerProcess:
         self._prompt = prompt
 
     def stop(self) -> None:
-        """End the process. What it was told to do is done or not."""
-        for one in (self._prompt, self._patient):
-            if one is not None:
-                one.close()
+        """Stop the process. Pending requests may be lost."""
+        for connection in (self._prompt, self._patient):
+            if connection is not None:
+                connection.close()
         self._prompt = self._patient = None
         if self._process is not None:
             self._process.terminate()
@@ -164,7 +160,7 @@ class WorkerProcess:
             return None
 
     def distrust(self) -> None:
-        """Hear no more of it, for it has said what cannot be read: as if it had gone. It is started again."""
+        """Treat the worker as dead after a malformed message, so that it is restarted."""
         log.error("%s says what cannot be read. It is started again.", self.NAME)
         prompt, self._prompt = self._prompt, None
         if prompt is not None:
@@ -201,14 +197,14 @@ class WorkerProcess:
             except TimeoutError:
                 raise self.Down(f"{self.WHAT} did not answer within {timeout_s:.0f} s.", self.LOOK) from None
             except OSError:
-                self._patient = None  # what is left in it is of no use: a new one is needed
+                self._patient = None  # the stream is out of step
                 patient.close()
                 raise self.Down(f"{self.NAME} has ended.", "It is started again by itself.") from None
         finally:
             self._asking.release()
 
     def _answer(self, patient: socket.socket, number: int) -> dict[str, Any]:
-        """Read until the answer to a question; earlier ones came too late for whoever asked."""
+        """Read the reply to a request, skipping late replies to earlier ones."""
         while True:
             while b"\n" not in self._answers:
                 data = patient.recv(65536)
@@ -222,15 +218,12 @@ class WorkerProcess:
 
 
 def understood(child: WorkerProcess | None, read: Callable[[dict[str, Any]], Iterable[T]]) -> list[T] | None:
-    """Return what the messages mean that have come in; None when the child has gone, or said what makes no sense.
-
-    :param read: says what one means.
-    """
+    """Return the received messages, parsed by ``read``; None if the worker has gone or sent nonsense."""
     messages = child.receive() if child else None
     if messages is None or child is None:
         return None
     try:
-        return [one for message in messages for one in read(message)]
+        return [item for message in messages for item in read(message)]
     except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
         child.distrust()  # the loop, which keeps the addresses, must not end with it
         return None
@@ -246,20 +239,14 @@ def _message(line: bytes) -> dict[str, Any]:
     return found
 
 
-# The agent's end of the replicator, the process that has its hands on PostgreSQL.
-
-
 class ReplicatorDown(WorkerDown):
-    """The replicator does not run, or did not answer in time."""
-
     code = "replicator"
 
 
 class ReplicatorProcess(WorkerProcess):
-    """Starts the replicator and talks to it. A lease that one had granted ends by itself.
+    """The worker that operates PostgreSQL. A write lease that it has granted expires without it.
 
-    :param log_level: the replicator's.
-    :param shared: whether the database is shared; it may be prepared later, and is noticed then.
+    :param shared: whether the database is shared. It may be prepared later.
     """
 
     MODULE = "flask_hsmx_cluster.replication"
@@ -272,17 +259,12 @@ class ReplicatorProcess(WorkerProcess):
         self.shared = shared
 
 
-# The agent's line to the process of files.
-
-
 class FilesDown(WorkerDown):
-    """The process of files does not run, or did not answer in time."""
-
     code = "files_down"
 
 
 class FilesProcess(WorkerProcess):
-    """Starts the process of files and talks to it."""
+    """The worker that synchronises files."""
 
     MODULE = "flask_hsmx_cluster.files"
     NAME = WHAT = "The process of files"
@@ -290,25 +272,22 @@ class FilesProcess(WorkerProcess):
     Down = FilesDown
 
 
-# Short-lived processes that send one message each: TLS, names and slow servers are not for the agent.
-
-
 class SenderProcess:
-    """A message on its way.
+    """A short-lived process that sends one message. It keeps TLS, DNS and slow servers out of the agent.
 
     :raises OSError: the process cannot be started.
     """
 
     def __init__(self, target: Target, message: Message) -> None:
         self.message = message
-        self.flaw = ""  #: once it has arrived: why perhaps not for everybody, and the remedy
-        self.later: tuple[str, ...] = ()  #: ... and the recipients for whom the server wants it later
+        self.flaw = ""  #: after delivery: why some recipients may not get it, and the remedy
+        self.later: tuple[str, ...] = ()  #: recipients that the server has deferred
         self._most_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
         asked = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._most_s - EARLIER_S}
         self._began_at = boot_time_s()
         self._output = _in_memory()
         try:
-            with _in_memory() as request:  # a pipe could fill, and nobody is to wait for it
+            with _in_memory() as request:  # a full pipe would block
                 request.write(json.dumps(asked).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
@@ -355,22 +334,19 @@ class SenderProcess:
 
 
 def _in_memory() -> BinaryIO:
-    """Return a file that is on no disk: a password is in what is sent."""
+    """Return an in-memory file: the request contains a password."""
     return os.fdopen(file_io.create("hsmx-cluster-notify"), "w+b")
 
 
-# Has a short-lived process look at a certificate: the agent has no TLS.
-
-
 def look(where: str) -> Certificate:
-    """Return the certificate that a server shows.
+    """Fetch a server's certificate in a short-lived process, because the agent loads no TLS.
 
     :param where: address and port.
     :raises RequestRefused: none is seen; the message is no whole sentence.
     """
     host, _, port = where.rpartition(":")
     host = host.strip("[]")
-    try:  # as long as nobody listens no process is worth its start
+    try:  # start no process for a closed port
         socket.create_connection((host, int(port)), CONNECT_S).close()
     except OSError as error:
         raise RequestRefused(f"nothing answers on {where} ({error.strerror or 'in time'})") from None

@@ -1,4 +1,4 @@
-"""The arbiter as the agent tends it: its process runs, and people are shown whether it answers."""
+"""The arbiter in the agent: runs its worker and reports whether it answers."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from .config import ArbiterConfig
 
 SET_UP_EVERY_S = 2.0
 SET_UP_TIMEOUT_S = 5.0
-#: One that does not answer is an alarm after this time, s: a member that is restarted is none.
+#: Time without an answer before an alarm, s; longer than the restart of an etcd member.
 AWAY_ALARM_S = 15.0
 REMEDY = "See whether etcd runs there, and whether this gateway's way to it and its certificates are in order."
 
 
 class ArbiterManager(WorkerManager[ArbiterProcess]):
-    """Keeps the process running, which also looks whether the arbiter answers while nobody needs it."""
+    """Runs the worker, which also probes the arbiter while no decision needs it."""
 
     NOT_READY = logging.INFO, "The arbiter cannot be asked yet"
 
@@ -50,9 +50,9 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         return "answers" if self._client.answers else "does not answer"
 
     def status(self, word: str | None) -> dict[str, Any]:
-        """Return what the verb ``status`` shows.
+        """Return the arbiter's part of the status.
 
-        :param word: what it said last in the present doubt; None: there is none.
+        :param word: its last reply in the pending decision; None if there is none.
         """
         return {
             "required": self._stated.required,

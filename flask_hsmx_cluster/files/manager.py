@@ -1,7 +1,7 @@
 """File synchronisation in the agent: which gateway pulls, and whether both have the same files.
 
-The active gateway tells at once what has changed; the passive one pulls it. On a period, and whenever the digests of
-both differ, the passive one looks at everything.
+The active gateway reports changes at once, and the passive one pulls them. The passive one also makes a full pass
+periodically, and whenever the digests differ.
 """
 
 from __future__ import annotations
@@ -36,20 +36,20 @@ log = logging.getLogger(__name__)
 SET_UP, CHANGES, COMPARE, WHOLE = "files: set-up", "files: changes", "files: compare", "files: full pass"
 SET_UP_EVERY_S = 1.0
 COMPARE_EVERY_S = 15.0
-#: Changes are told when they happen, not on a period.
+#: Changes wake their job, so its period is long.
 IDLE_S = 60.0
-#: The other gateway is asked for its keys this often, s; as long as it has told none, oftener.
+#: How often the peer's keys are requested, s: once they are known, and before.
 FACTS_EVERY_S, FACTS_SOON_S = 60.0, 3.0
-#: The set-up is told again at least so often, s: a daemon that has ended is started by it.
-TOLD_AGAIN_S = 10.0
-#: A full pass is waited for this long, s; a longer one goes on all the same.
+#: The worker is configured again this often, s. That restarts a dead rsync daemon.
+RECONFIGURE_S = 10.0
+#: How long the job waits for a full pass, s. A longer pass continues.
 WAIT_MOST_S = 20.0
-#: Most changes that wait to be told; a full pass makes good what is lost.
+#: Limit on unreported changes. A full pass covers those that are dropped.
 NEWS_MOST = 50
 
 
 class FilesManager(WorkerManager[FilesProcess]):
-    """Keeps the process of files set up, and lets a passive gateway pull.
+    """Runs the files worker, and lets a passive gateway pull.
 
     :param soon: has a job run now.
     """
@@ -58,11 +58,11 @@ class FilesManager(WorkerManager[FilesProcess]):
         super().__init__(worker, self._listen)
         self._cluster, self._exchange, self._soon = cluster, exchange, soon
         self._files = Files.from_json(cluster.config.files)
-        self._told_at = self._facts_at = float("-inf")
+        self._configured_at = self._facts_at = float("-inf")
         self._own: dict[str, str] = {}
         self._peer_facts: dict[str, str] | None = None
-        self._news: deque[dict[str, Any]] = deque(maxlen=NEWS_MOST)
-        self._mark: tuple[str, int] | None = None  # up to which of its changes the other gateway has told
+        self._changes: deque[dict[str, Any]] = deque(maxlen=NEWS_MOST)
+        self._mark: tuple[str, int] | None = None  # the last change that the peer has reported
         self._passed = threading.Event()
         self._hearing: object = None
         self._seen = Seen()
@@ -102,7 +102,10 @@ class FilesManager(WorkerManager[FilesProcess]):
             return "there is no other gateway"
         self._ensure_running()
         routes, role = self._routes(), self._cluster.role()
-        if self._set_role(role, [one.local for one in routes], [one.remote for one in routes]) and role == "passive":
+        if (
+            self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
+            and role == "passive"
+        ):
             self._soon(WHOLE)
         self._exchange_facts()
         return f"{role}, over {self._way()}"
@@ -113,17 +116,17 @@ class FilesManager(WorkerManager[FilesProcess]):
         threading.Thread(target=self._hear, args=(hearing,), name="files", daemon=True).start()
 
     def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
-        """Tell the process what is to be, if that is another than it knows; return whether the role is another."""
+        """Configure the worker if necessary; return whether the role or the peer has changed."""
         facts = self._peer_facts or {"key": "", "host_key": "", "secret": ""}
         wanted: dict[str, Any] = {
             "files": self._cluster.config.files, "state_dir": self._cluster.config.state_dir, "role": role,
             "way": self._way(), "own": own, "peer": {**facts, "addresses": remote},
         }  # fmt: skip
         former = self._in_force
-        if wanted == former and boot_time_s() - self._told_at < TOLD_AGAIN_S:
+        if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
             return False
         self._own = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
-        self._in_force, self._told_at = wanted, boot_time_s()
+        self._in_force, self._configured_at = wanted, boot_time_s()
         ready = bool(self._peer_facts)
         return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
 
@@ -132,7 +135,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return way(self._cluster.config.firmware_version, peer.firmware if peer else "")
 
     def _routes(self) -> list[PeerRoute]:
-        """Return the ways to the other gateway: the links, the best first."""
+        """Return the routes to the peer, best first."""
         heads = self._cluster.require_heads()
         settings, node_id = heads.applied.settings, self._cluster.node_id
         peer = settings.peer_of(node_id)
@@ -147,7 +150,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._facts_at = boot_time_s()
         try:
             answer = self._exchange.ask("files_facts", timeout_s=3.0, facts=self._facts())
-        except (PeerUnavailable, RequestRefused) as error:  # that it is away is said elsewhere; or it is not up yet
+        except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not told its keys: %s", error.message)
             return
         self._peer_facts = status.facts(answer.get("facts"))
@@ -168,7 +171,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- changes ----------------------------------------------------------------------------------------------
 
     def _hear(self, hearing: object) -> None:
-        """Take what the process says by itself, until it has gone or there is another one."""
+        """Read the worker's events until it ends or is replaced."""
         while (descriptor := self._worker.fileno()) is not None:
             try:
                 select.select([descriptor], [], [])
@@ -179,7 +182,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
                     self._seen.changed(message["trees"])
-                    self._news.append(message)
+                    self._changes.append(message)
                     self._soon(CHANGES)
                     self._soon(COMPARE)
                 else:
@@ -187,21 +190,21 @@ class FilesManager(WorkerManager[FilesProcess]):
                     self._soon(COMPARE)
 
     def tell_changes(self) -> str:
-        """On the active gateway: tell the other one what has changed."""
+        """On the active gateway: report changes to the peer."""
         if self._cluster.role() != "active":
-            self._news.clear()
+            self._changes.clear()
             return "this gateway is not active"
         count = 0
-        while self._news:
-            message = self._news[0]
+        while self._changes:
+            message = self._changes[0]
             arguments = {key: message[key] for key in ("incarnation", "revision", "trees")}
             try:
                 self._exchange.ask("files_changed", timeout_s=3.0, **arguments)
-            except PeerUnavailable as error:  # it notices that it has missed something, and looks at everything
-                self._news.clear()
+            except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
+                self._changes.clear()
                 return f"not told: {error.message}"
-            if self._news and self._news[0] is message:
-                self._news.popleft()
+            if self._changes and self._changes[0] is message:
+                self._changes.popleft()
             count += 1
         return f"{count} told"
 
@@ -218,13 +221,13 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {}
 
     def _pull(self, trees: status.Paths, repair: bool = False) -> None:
-        routes = [[one.local, one.remote] for one in self._routes()]
+        routes = [[route.local, route.remote] for route in self._routes()]
         self._worker.ask("pull", routes=routes, trees=trees, repair=repair)
 
     def _names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
 
-    # -- everything -------------------------------------------------------------------------------------------
+    # -- full passes --------------------------------------------------------------------------------------------
 
     def whole_pass(self) -> str:
         """On the passive gateway: look at everything, and pull what differs."""
@@ -255,7 +258,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             there = self._ask_state()
         except (PeerUnavailable, RequestRefused) as error:
             return f"not now: {error.message}"
-        here = {name: one["digest"] for name, one in found["trees"].items()}
+        here = {name: tree["digest"] for name, tree in found["trees"].items()}
         equal = {name: bool(digest) and here.get(name) == digest for name, digest in there.items()}
         self._seen.compared(equal, boot_time_s(), datetime.now(UTC).isoformat(timespec="seconds"))
         self.update_alarms()
@@ -265,7 +268,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         for name in differing:
             last = found["results"].get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
             if not last["asks"] and self._seen.may_pull(name, boot_time_s()):
-                # Lengths and times showed no difference since there is one: contents are compared.
+                # A pass by size and time did not remove the difference, so contents are compared.
                 looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
                 self._pull({name: None}, repair=looked)
         return f"{', '.join(differing)} not alike"
@@ -277,8 +280,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         found, results = self._seen.shown.get("trees", {}), self._seen.shown.get("results", {})
         answer = self._exchange.ask(
-            "files_state", timeout_s=3.0, trees={name: one["digest"] for name, one in found.items()},
-            questions={name: one["asks"] for name, one in results.items() if one["asks"]},
+            "files_state", timeout_s=3.0, trees={name: tree["digest"] for name, tree in found.items()},
+            questions={name: result["asks"] for name, result in results.items() if result["asks"]},
         )  # fmt: skip
         if answer.get("role") != "active":
             raise RequestRefused("The other gateway is not active: nothing is pulled from it.")
@@ -289,7 +292,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         theirs, questions = status.trees(arguments.get("trees")), status.questions(arguments.get("questions"))
         found = self._look(theirs)
-        here = {name: one["digest"] for name, one in found["trees"].items()}
+        here = {name: tree["digest"] for name, tree in found["trees"].items()}
         if self._cluster.role() == "active":
             self._seen.there, self._seen.questions = theirs, questions
             equal = {name: bool(digest) and here.get(name) == digest for name, digest in theirs.items()}
@@ -305,7 +308,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- verbs ------------------------------------------------------------------------------------------------
 
     def sync_now(self) -> dict[str, Any]:
-        """Look at everything now.
+        """Start a full pass.
 
         :raises RequestRefused: this gateway is not passive.
         """
@@ -315,7 +318,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {"begun": True}
 
     def allow(self, tree: str) -> dict[str, Any]:
-        """Let the deletions be done that wait for an operator, and no more than these.
+        """Approve exactly the deletions that are pending.
 
         :raises RequestRefused: none wait.
         """
@@ -397,12 +400,12 @@ class FilesManager(WorkerManager[FilesProcess]):
                         "Give both gateways the same firmware and configuration.")  # fmt: skip
 
     def _record(self, found: dict[str, Any]) -> None:
-        """Write down what was kept aside, once."""
-        for name, one in (found.get("results") or {}).items():
-            if one["aside"] and self._recorded.get(name) != one["aside"]:
-                self._recorded[name] = one["aside"]
+        """Record one event for each set of archived files."""
+        for name, result in (found.get("results") or {}).items():
+            if result["aside"] and self._recorded.get(name) != result["aside"]:
+                self._recorded[name] = result["aside"]
                 text = f"Files {name} that the other gateway lacks, or has otherwise, were kept aside"
-                self._cluster.store.record("files_aside", "info", text, [one["aside"]])
+                self._cluster.store.record("files_aside", "info", text, [result["aside"]])
 
 
 def has_keys(state_dir: str) -> bool:

@@ -1,6 +1,6 @@
-"""Declared files at a change of role: a service finds them as the other gateway's service has left them.
+"""Synchronises files at a role change, so that a service finds them as the peer's service left them.
 
-The process of files does the work (:mod:`.worker`). This participant gives it its place in the order.
+:mod:`.worker` does the work. This participant gives it a place in the order of steps.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from ..linux.clock import boot_time_s
 from ..services.orchestrator import BEFORE_MOST_S
 from ..services.participant import Transition
 
-#: A step is waited for so long, s: less than the conductor allows.
+#: Timeout of a step, s; less than the orchestrator allows.
 WAITED_S = 0.45
-#: Before the addresses come it is only so long, s: guests are offline, and their logins are loaded next.
+#: Timeout before the addresses are set, s. Guests are offline, and their logins are loaded next.
 BRIEFLY_S = 0.1
 #: So much of a hand-over's time is left for conntrackd, s. If the addresses go before its step, connections break.
 LEFT_S = 0.25
 
 
 class DeclaredFiles:
-    """The participant. Its set-up names the ``socket`` of the process of files; empty: no files are declared."""
+    """The participant. Its configuration names the files worker's ``socket``; empty: no files are declared."""
 
     name = "files"
 
@@ -60,7 +60,7 @@ class DeclaredFiles:
         return {}
 
     def _step(self, step: bytes, limit_s: float) -> None:
-        if self._socket:  # a process of files that is dead or hangs has an alarm of its own
+        if self._socket:  # a dead or hanging files worker has its own alarm
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
                 line.settimeout(limit_s)
                 line.connect(self._socket)

@@ -14,18 +14,18 @@ from .ssh import public_key
 
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
-#: A tree differs as a matter of course for so long after a change, s. While that goes on it is pulled seldom, s.
+#: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
 IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
 Paths = dict[str, list[str] | None]
 
 
 @dataclass
 class Seen:
-    """What was seen last.
+    """The last known state of both gateways' files.
 
-    :param shown: what the process said.
-    :param there: the other gateway's digests, by tree.
-    :param questions: how many deletions wait for a person there, by tree.
+    :param shown: the worker's last report.
+    :param there: the peer's digests, by tree.
+    :param questions: the number of deletions that await approval on the peer, by tree.
     """
 
     shown: dict[str, Any] = field(default_factory=dict)
@@ -36,7 +36,7 @@ class Seen:
     _unlike: dict[str, float] = field(default_factory=dict)
     _alike_at: dict[str, str] = field(default_factory=dict)
     _pulled_at: dict[str, float] = field(default_factory=dict)
-    _told_at: dict[str, float] = field(default_factory=dict)
+    _reported_at: dict[str, float] = field(default_factory=dict)
 
     def compared(self, equal: dict[str, bool], now: float, wall: str) -> None:
         """Take note of a comparison.
@@ -57,8 +57,8 @@ class Seen:
             self._equal[name] = False
 
     def told(self, names: Iterable[str], now: float) -> None:
-        """Take note that the other gateway has told of changes, which are being pulled."""
-        self._told_at.update(dict.fromkeys(names, now))
+        """Record that the peer has reported changes, which are being pulled."""
+        self._reported_at.update(dict.fromkeys(names, now))
 
     def is_alike(self, name: str) -> bool:
         """Return whether both had the same when that was last looked at."""
@@ -75,7 +75,7 @@ class Seen:
     def may_pull(self, name: str, now: float) -> bool:
         """Return whether it is time to pull a tree that differs once more, and take note that it is pulled."""
         pulled_at = self._pulled_at.get(name, float("-inf"))
-        in_flux = now - self._told_at.get(name, float("-inf")) < IN_FLUX_S
+        in_flux = now - self._reported_at.get(name, float("-inf")) < IN_FLUX_S
         if now - pulled_at < AGAIN_S or (in_flux and now - max(pulled_at, self.unlike_since(name)) < IN_FLUX_AGAIN_S):
             return False
         self._pulled_at[name] = now
@@ -83,7 +83,7 @@ class Seen:
 
 
 def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[str, Any]:
-    """Return how a tree stands.
+    """Return the status of a tree.
 
     Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
     (an operator, on the other gateway), ``failed``, ``behind``, ``absent`` (here), ``undeclared`` (there) or
@@ -137,18 +137,17 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
     }  # fmt: skip
 
 
-# What the other gateway tells of its files: taken only in the form in which it is used.
-# Each function raises :class:`~flask_hsmx_cluster.errors.RequestRefused` for anything else.
+# -- validation of the peer's reports; each function raises RequestRefused --------------------------------------
 
 
-def facts(told: Any) -> dict[str, str]:
+def facts(report: Any) -> dict[str, str]:
     """Return its keys: ``key``, ``host_key`` (may be empty) and ``secret``."""
     try:
-        host_key = told["host_key"]
+        host_key = report["host_key"]
         found = {
-            "key": public_key(told["key"]),
+            "key": public_key(report["key"]),
             "host_key": public_key(host_key) if host_key else "",
-            "secret": told["secret"],
+            "secret": report["secret"],
         }
     except (KeyError, TypeError):
         raise _unreadable() from None
@@ -157,10 +156,10 @@ def facts(told: Any) -> dict[str, str]:
     return found
 
 
-def changes(told: Any) -> tuple[str, int, Paths]:
+def changes(report: Any) -> tuple[str, int, Paths]:
     """Return incarnation, revision, and what has changed by tree; a path that leads out of its tree stands for all."""
     try:
-        incarnation, revision, trees = told["incarnation"], told["revision"], told["trees"]
+        incarnation, revision, trees = report["incarnation"], report["revision"], report["trees"]
         fits = len(trees) <= TREES_MOST and type(revision) is int and isinstance(incarnation, str)
         found = {_name(name): _paths(paths) for name, paths in trees.items()}
     except (KeyError, TypeError, AttributeError):
@@ -170,10 +169,10 @@ def changes(told: Any) -> tuple[str, int, Paths]:
     return incarnation, revision, found
 
 
-def trees(told: Any) -> dict[str, str]:
+def trees(report: Any) -> dict[str, str]:
     """Return the digest of each of its trees, by name; an empty one: it cannot be read there."""
     try:
-        found = {_name(name): digest for name, digest in told.items()}
+        found = {_name(name): digest for name, digest in report.items()}
         fits = len(found) <= TREES_MOST and all(
             isinstance(digest, str) and re.fullmatch("([0-9a-f]{64})?", digest, re.ASCII) for digest in found.values()
         )
@@ -184,10 +183,10 @@ def trees(told: Any) -> dict[str, str]:
     return found
 
 
-def questions(told: Any) -> dict[str, int]:
-    """Return how many deletions wait for a person there, by tree; of a gateway that does not tell it, none."""
+def questions(report: Any) -> dict[str, int]:
+    """Return the number of deletions that await approval on the peer, by tree; empty if it reports none."""
     try:
-        found = {_name(name): count for name, count in (told or {}).items()}
+        found = {_name(name): count for name, count in (report or {}).items()}
         fits = len(found) <= TREES_MOST and all(type(count) is int and 0 < count < 2**31 for count in found.values())
     except (TypeError, AttributeError):
         fits, found = False, {}

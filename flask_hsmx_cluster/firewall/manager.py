@@ -1,4 +1,4 @@
-"""The firewall between the two gateways, as the agent sees it: rules for people, and ports that are tried for real."""
+"""The firewall in the agent: lists the required rules and probes the ports between the gateways."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from . import rules as firewall_rules
 from .check import allowed, check, closes
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
-#: How often our own table is looked at where there is one; once an hour one that was left behind is looked for.
+#: How often our table is checked, s: if it is enabled, and otherwise, to remove a leftover.
 TABLE_EVERY_S, TABLE_OFF_EVERY_S = 5.0, 3600.0
 #: The other gateway tries ports for a second; it has this long to answer, s.
 TRY_TIMEOUT_S = 6.0
 
 
 class FirewallManager(Manager):
-    """Says what must be open, and tries it.
+    """Lists and probes the ports that must be open.
 
     :param shared: whether the database is shared, so that its port is used.
     """
@@ -56,13 +56,13 @@ class FirewallManager(Manager):
         findings, closing = self._look(services, peers)
         firmwares = self._cluster.firmwares()
         return {
-            "rules": [one.as_dict() for one in found],
-            "services": [one.as_dict() for one in services],
+            "rules": [rule.as_dict() for rule in found],
+            "services": [service.as_dict() for service in services],
             "nftables": firewall_rules.nftables(found),
             "iptables": firewall_rules.iptables(found),
             "firmware": firmwares[0],
             "peer_firmware": firmwares[1] if len(firmwares) > 1 else "",
-            "findings": [one.as_dict() for one in findings],
+            "findings": [finding.as_dict() for finding in findings],
             "closes": closing,
             "table": "off" if not self._cluster.table.wanted else "kept" if self._cluster.table.kept else "waits",
         }
@@ -93,15 +93,19 @@ class FirewallManager(Manager):
         except ClusterError:
             return [], None
         table = self._cluster.table.kept
-        judged = [one for one in services if one.use is not Use.SETTINGS and not (table and firewall_rules.closes(one))]
+        judged = [
+            service
+            for service in services
+            if service.use is not Use.SETTINGS and not (table and firewall_rules.closes(service))
+        ]
         return list(check(allowed(listing, but=[firewall_rules.TABLE]), judged, peers)), closes(listing)
 
     # -- trying the ports -------------------------------------------------------------------------------------
 
     def _tried(self) -> list[Service]:
         """Return the ports of this gateway that should answer."""
-        return [one for one in self._cluster.services()
-                if one.protocol == "tcp" and (one.use is not Use.DATABASE or self._shared())]
+        return [service for service in self._cluster.services()
+                if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())]
 
     def _heard(self) -> list[str]:
         return [str(path["kind"]) for path in self._cluster.hot.snapshot()["paths"] if path["state"] == "up"]
@@ -116,9 +120,9 @@ class FirewallManager(Manager):
         there, here = routes_between(settings, own_id, peer.node_id), routes_between(settings, peer.node_id, own_id)
         theirs, heard = self._tried(), None
         try:
-            told = self._exchange.ask("try_ports", TRY_TIMEOUT_S, services=[one.as_dict() for one in theirs])
-            yield from ports.check_tried(ports.trials_from(told["tried"]), here, peer.name, own, cluster.config)
-            theirs, heard = ports.services_from(told["services"]), [str(kind) for kind in told["heard"]]
+            reply = self._exchange.ask("try_ports", TRY_TIMEOUT_S, services=[service.as_dict() for service in theirs])
+            yield from ports.check_tried(ports.trials_from(reply["tried"]), here, peer.name, own, cluster.config)
+            theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
         except (ClusterError, KeyError, TypeError, ValueError) as error:
             why = error.message if isinstance(error, ClusterError) else "its answer cannot be read."
             yield Finding(
@@ -139,11 +143,11 @@ class FirewallManager(Manager):
             raise RequestRefused("The ports cannot be read.", "Are both gateways up to date?") from None
         settings = self._cluster.require_heads().applied.settings
         found = ports.try_ports(routes_between(settings, self._cluster.node_id, sender), wanted)
-        return {"tried": [vars(one) for one in found], "services": [one.as_dict() for one in self._tried()],
+        return {"tried": [vars(trial) for trial in found], "services": [service.as_dict() for service in self._tried()],
                 "heard": self._heard()}  # fmt: skip
 
     def _tell_ports(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Tell this gateway's network ports. The other one may be about to try from addresses that are new."""
+        """Return this gateway's network ports, and admit the new addresses from which the peer will probe."""
         if arguments.get("expect"):
             self._cluster.table.expect(arguments["expect"])
             self._cluster.keep_table()
@@ -151,19 +155,19 @@ class FirewallManager(Manager):
 
 
 def _named(texts: Sequence[str]) -> list[Peer]:
-    """Return addresses that somebody has typed.
+    """Parse addresses that an operator has entered.
 
-    :raises RequestRefused: one is none.
+    :raises RequestRefused: an address is invalid.
     """
     found = []
-    for one in texts[:MOST_PEERS]:
+    for text in texts[:MOST_PEERS]:
         try:
-            address = ip_address(one.strip())
-            if "%" in one or address.is_multicast or address.is_unspecified or address.is_loopback:
+            address = ip_address(text.strip())
+            if "%" in text or address.is_multicast or address.is_unspecified or address.is_loopback:
                 raise ValueError
         except ValueError:
             raise RequestRefused(
-                f"{one[:60]!r} is not an address of a gateway.", "Enter single addresses, such as 192.168.254.2."
+                f"{text[:60]!r} is not an address of a gateway.", "Enter single addresses, such as 192.168.254.2."
             ) from None
         found.append(Peer(address))
     return found

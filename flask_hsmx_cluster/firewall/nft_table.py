@@ -1,7 +1,7 @@
-"""This gateway's own table of packet rules, where it is wanted: what only the other gateway uses is closed for others.
+"""The optional nftables table that closes the cluster's ports to all but the peer.
 
-It is set before settings that need it come into force, set again when somebody has flushed it, and removed when the
-cluster is left. It can close ports and open none: what it accepts another table may still drop.
+It is set before new settings apply, restored after a flush, and removed on leaving. It cannot open ports: another table
+may still drop the packets that it accepts.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Record = Callable[[str, str, str, list[str]], None]
 
 
 class Nftables(Protocol):
-    """What touches the kernel: :mod:`~flask_hsmx_cluster.linux.nftables`."""
+    """The interface of :mod:`~flask_hsmx_cluster.linux.nftables`."""
 
     def listed(self, name: str) -> str: ...
 
@@ -40,10 +40,10 @@ class PacketTable:
     :param wanted: False: there is none, and one that a former configuration has left is removed.
     """
 
-    def __init__(self, wanted: bool, record: Record, hand: Nftables | None = None) -> None:
+    def __init__(self, wanted: bool, record: Record, kernel: Nftables | None = None) -> None:
         self.wanted = wanted
         self._record = record
-        self._hand: Nftables = hand or nftables
+        self._kernel: Nftables = kernel or nftables
         self._lock = threading.Lock()
         self._body: str | None = None  # None: not known, as after a start
         self._listing = ""
@@ -58,7 +58,7 @@ class PacketTable:
         with self._lock:
             found = list(sources) if self.wanted else []
             if found:
-                found += (one for one, until in self._expected.items() if until > boot_time_s())
+                found += (address for address, until in self._expected.items() if until > boot_time_s())
             try:
                 result = self._set(own_table(services, found) if found else "")
                 self._problem = None
@@ -68,9 +68,9 @@ class PacketTable:
         return result if self.wanted else "switched off"
 
     def expect(self, addresses: Any) -> None:
-        """Let further addresses in for a while, from the next :meth:`keep` on: they are about to be tried.
+        """Admit addresses that are about to be probed for a while, from the next :meth:`keep` on.
 
-        :param addresses: a list of texts, as the other gateway told it; what cannot be read is left out.
+        :param addresses: a list of texts from the peer. Invalid entries are skipped.
         """
         if not self.wanted or not isinstance(addresses, list):
             return
@@ -98,13 +98,13 @@ class PacketTable:
     def _set(self, body: str) -> str:
         if body == self._body == "":
             return "no other gateway yet"
-        present = self._hand.listed(TABLE)
+        present = self._kernel.listed(TABLE)
         if body and body == self._body and present == self._listing:
             return "in place"
         lost = body == self._body
         if body or present:
-            self._hand.replace_table(TABLE, body)
-        self._body, self._listing = body, self._hand.listed(TABLE) if body else ""
+            self._kernel.replace_table(TABLE, body)
+        self._body, self._listing = body, self._kernel.listed(TABLE) if body else ""
         if lost:
             self._record(
                 "firewall_restored", "warning", "The cluster's own packet rules were set again.",
@@ -115,5 +115,7 @@ class PacketTable:
 
 def sources_of(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
     """Return the other gateway's addresses in revisions of the settings, None among them left out."""
-    found = [peer.address for one in revisions if one is not None for peer in peers_of(one.settings, node_id)]
+    found = [
+        peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)
+    ]
     return list(dict.fromkeys(found))

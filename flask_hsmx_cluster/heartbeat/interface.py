@@ -1,4 +1,4 @@
-"""How the agent's slow half (settings, pairing, verbs) sees its fast half (heartbeats, addresses)."""
+"""The heartbeat loop's interface for the rest of the agent."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from .topology import Membership
 
 
 class HeartbeatService(Protocol):
-    """The fast half. Any thread may call any method; it may block its caller, never the heartbeat."""
+    """Any thread may call any method. It may block the caller, never the heartbeat."""
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the fast half of a status: node, peer, paths, virtual_ips, alarms, readiness, data, counters."""
+        """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, readiness, data, counters."""
 
     @property
     def role(self) -> str:
@@ -55,13 +55,13 @@ class HeartbeatService(Protocol):
         """Return the MACs that the other gateway announced in authenticated heartbeats, by port name."""
 
     def listen_to_children(self) -> None:
-        """Listen to a process of the agent's own that was started just now."""
+        """Read the messages of a worker that has just been started."""
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         """Take the result of a health check."""
 
     def block_return(self, why: str) -> None:
-        """Say what keeps the preferred gateway from taking over again, in words; "": nothing."""
+        """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 
     def expect_settings(self) -> None:
         """The other gateway is about to put other settings in force: it must be silent for a lease to count as gone."""

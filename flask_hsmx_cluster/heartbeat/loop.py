@@ -50,32 +50,29 @@ Client = DatabaseClient | ServicesClient | ArbiterClient
 #: The loop wakes at least this often, s.
 LONGEST_SLEEP_S = 0.5
 SLOW_TICK_S = 1.0
-#: It may come this much earlier if the loop is awake anyway, s: each waking up costs more than what it is for.
+#: The slow tick may run this much earlier if the loop is awake anyway, s. Waking costs more than the tick.
 SLOW_EARLY_S = 0.2
-#: Ports are looked at this often while no reference can be asked for on any, s.
+#: Ports are polled this often while none can probe a reference address, s.
 LOOK_EVERY_S = 10.0
-#: A wall-clock step larger than this is reported to whoever arms jobs by it, s.
+#: A wall-clock step larger than this is reported to the scheduler, s.
 CLOCK_STEP_S = 0.5
 _ROLE_NAMES = {role: role.name.lower() for role in Role}
 
 
 class HeartbeatLoop:
-    """The agent's fast half (see :class:`~flask_hsmx_cluster.heartbeat.interface.HeartbeatService`).
+    """Implements :class:`~flask_hsmx_cluster.heartbeat.interface.HeartbeatService`.
 
-    :param clerk: writes what must be kept.
-    :param reigns: remembers the present reign.
-    :param udp_port: UDP port of heartbeats.
-    :param clock_stepped: called after a step of the wall clock, on the loop's thread: it waits for nothing.
-    :param link: the replicator; None where the database is not shared.
-    :param synchronous: its commits are to wait for the other gateway.
-    :param services: the process of services and hooks.
-    :param arbiter: the hand on the process that talks to an arbiter.
+    :param clerk: writes to the node store in the background.
+    :param term_memory: keeps the present term across a restart.
+    :param clock_stepped: called on the loop's thread after a step of the wall clock; must not block.
+    :param link: the replicator; None if the database is not shared.
+    :param synchronous: commits wait for the peer.
     """
 
     def __init__(
         self,
         clerk: StoreWriter,
-        reigns: TermMemory,
+        term_memory: TermMemory,
         udp_port: int,
         clock_stepped: Callable[[], None] = lambda: None,
         link: ReplicatorProcess | None = None,
@@ -83,13 +80,13 @@ class HeartbeatLoop:
         services: ServicesProcess | None = None,
         arbiter: ArbiterClient | None = None,
     ) -> None:
-        self.clerk, self._reigns = clerk, reigns
+        self.clerk, self._term_memory = clerk, term_memory
         self._database = DatabaseClient(link, synchronous)
         self.services = ServicesClient(services, clerk.record)
         self._arbiter = arbiter or ArbiterClient(None)
         clients: list[Client] = [self._database, self.services, self._arbiter]
         self._readers = {client: partial(self._on_worker, client) for client in clients}
-        self._standing = FreshnessTracker(clerk)
+        self._freshness = FreshnessTracker(clerk)
         self._udp_port = udp_port
         self._clock_stepped = clock_stepped
         self._session: NodeRuntime | None = None
@@ -119,7 +116,7 @@ class HeartbeatLoop:
 
     def snapshot(self) -> dict[str, Any]:
         return self.call(lambda: snapshot(
-            self._session, self._alarms, self._maintenance_left(), self.clerk.dropped, self._standing.known
+            self._session, self._alarms, self._maintenance_left(), self.clerk.dropped, self._freshness.known
         ))  # fmt: skip
 
     @property
@@ -180,7 +177,7 @@ class HeartbeatLoop:
         else:
             frames = self._book.build(membership, found)
             self.call(lambda: self._install(membership, found, devices, lease))
-        self.call(lambda: self._hand_frames(membership, frames))
+        self.call(lambda: self._set_frames(membership, frames))
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
     def request(self, action: str, **arguments: Any) -> dict[str, Any]:
@@ -271,7 +268,7 @@ class HeartbeatLoop:
             session.reconcile()
         with contextlib.suppress(NetworkError):  # it looks again in a second
             self._reachability.tick(session)
-        self._standing.tick(session.core, degraded_since(session.core), now)
+        self._freshness.tick(session.core, degraded_since(session.core), now)
         self._register_session(session)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
@@ -282,7 +279,7 @@ class HeartbeatLoop:
         elif session.unasked and now >= self._look_at:
             self._look_at = now + LOOK_EVERY_S
             threading.Thread(target=self._look_for_references, args=(session.membership,), daemon=True).start()
-        self._alarms.update((*alarms(session, now, self._standing.known), *self._reachability.alarms), now)
+        self._alarms.update((*alarms(session, now, self._freshness.known), *self._reachability.alarms), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
@@ -312,7 +309,7 @@ class HeartbeatLoop:
         self, membership: Membership, found: dict[str, Port], devices: dict[str, Port], lease: AddressLease
     ) -> None:
         old = self._session
-        there = self._requests.carriers()  # what was found may be a second old, and nobody heard what has changed since
+        there = self._requests.carriers()  # ``found`` may be a second old, and changes since then were missed
         core_plan = topology.core_plan(
             membership, self._udp_port, self._peer_macs, self._database.shared, self._database.synchronous,
             self.services.follow, self.services.checks, self._arbiter.use,
@@ -325,16 +322,16 @@ class HeartbeatLoop:
         }
         udp, former = udp_paths(topology.udp_paths(membership, self._udp_port), old)
         ethernet: dict[str, EthernetPath] = {}
-        for one in (path for path in topology.ethernet_paths(membership) if path.port in watched):
-            ethernet[one.port] = EthernetPath(one.name, one.tag, one.port)
-            ethernet[one.port].wire = watched[one.port].wire
+        for planned in (path for path in topology.ethernet_paths(membership) if path.port in watched):
+            ethernet[planned.port] = EthernetPath(planned.name, planned.tag, planned.port)
+            ethernet[planned.port].wire = watched[planned.port].wire
         asking = {
             name: _watch(found[name], [], [], "")
             for name in topology.asked_of(membership.settings, found)
             if name not in watched
         }
         names = {*by_port, *asking, *(path.ends.device for path in udp.values())}
-        codec = topology.codec_for(membership, secrets.token_bytes(8))  # a codec counts from 0: never twice as the same
+        codec = topology.codec_for(membership, secrets.token_bytes(8))  # counters restart at 0, so the id must be new
         advertiser = advertiser_of(membership.settings, found, devices)
         if old is not None:
             advertiser.succeed(old.advertiser, boot_time_s())
@@ -346,7 +343,7 @@ class HeartbeatLoop:
         else:
             core = Core(core_plan, self._start(membership, lease), boot_time_s())
         session = self._session = NodeRuntime(
-            membership, core, codec, self._requests, self.clerk, self._reigns, lease, udp, ethernet, watched,
+            membership, core, codec, self._requests, self.clerk, self._term_memory, lease, udp, ethernet, watched,
             {name: found[name].index if name in found else 0 for name in names},
             frozenset(str(address) for address in membership.settings.advanced.references),
             self._handover_ended, self._database, self.services, Announcer(FrameSender()), self._monitor.hear_additions,
@@ -378,16 +375,16 @@ class HeartbeatLoop:
         if new.holds():
             new.remember_reign(new.core.term)  # an operator may have changed what was asked for
             new.perform([events.Renew(), events.Announce()])
-            new.reconcile()  # new addresses stand last
+            new.reconcile()  # the kernel lists new addresses last
 
     def _start(self, membership: Membership, lease: AddressLease) -> Start:
         start = start_of(
             membership.node_id,
             self._terms,
-            self._reigns.recall(membership.node_id, membership.settings.cluster_id),
+            self._term_memory.recall(membership.node_id, membership.settings.cluster_id),
             self._leased_for(lease),
             float(membership.settings.advanced.boot_hold_s),
-            self._standing.load(),
+            self._freshness.load(),
             boot_time_s(),
             membership.claim,
             self._maintenance_until is not None,
@@ -404,14 +401,14 @@ class HeartbeatLoop:
         few = [address.key for address in lease.addresses if not address.alias]  # the others are renewed less often
         return float(min((held[key] or 0 for key in few if key in held), default=0))
 
-    def _hand_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
+    def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
         if self._session is not None and self._session.membership is membership:
             self._session.set_frames(frames)
 
     def _leave(self) -> None:
         if self._session is None:
-            with contextlib.suppress(OSError):  # it says of which cluster it is
-                self._reigns.forget()
+            with contextlib.suppress(OSError):  # a leftover is harmless: it names its cluster
+                self._term_memory.forget()
             return
         self._session.take_leave()
         self._session.perform([events.Release()])
@@ -472,7 +469,7 @@ class HeartbeatLoop:
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
 
     def _ask_core(self, event: events.Event) -> events.HandoverEnded:
-        """Tell the core what is wanted of the role, and wait for the end of it.
+        """Send the core a request for a role change, and wait for the result.
 
         :raises RequestRefused: it was not possible.
         """
@@ -519,7 +516,7 @@ class HeartbeatLoop:
         return {"on": on, "left_s": duration_s if on else 0}
 
     def _reapply(self, membership: Membership) -> None:
-        """Apply the settings in force anew, unless they have been replaced, or left, meanwhile."""
+        """Apply the membership again, unless it was replaced or left meanwhile."""
         text = ""
         with self._applying:
             if self._session is None or self._session.membership is not membership:
@@ -537,8 +534,8 @@ class HeartbeatLoop:
         self._reapply_failed = text
 
     def _look_for_references(self, membership: Membership) -> None:
-        """No port had an address beside a reference: one may have come since, as by DHCP."""
-        with contextlib.suppress(NetworkError, TimeoutError):  # it is looked again
+        """Check whether a port has got an address in a reference's network, for example by DHCP."""
+        with contextlib.suppress(NetworkError, TimeoutError):  # retried later
             if topology.asked_of(membership.settings, {port.name: port for port in ports_now()}):
                 self.call(self._mark_stale)
 
@@ -551,6 +548,6 @@ def _watch(
     port: Port, watched: list[topology.PlannedAddress], shared: list[topology.PlannedAddress], virtual: str
 ) -> WatchedPort:
     wire = PortSocket(port.name, port.index, mac_of(port))
-    asked, all_of_it = (frozenset(str(one.address.ip) for one in some) for some in (watched, shared))
+    asked, all_of_it = (frozenset(str(planned.address.ip) for planned in some) for some in (watched, shared))
     packed = bytes.fromhex(virtual.replace(":", ""))
     return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, packed)

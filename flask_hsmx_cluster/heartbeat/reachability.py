@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ..alarms import Alarm
 from ..decision import events
@@ -19,10 +19,7 @@ from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
 from .runtime import NodeRuntime
 
-if TYPE_CHECKING:
-    from .runtime import NodeRuntime
-
-#: So many addresses are asked on a port: virtual IPs first, then networks.
+#: Addresses probed per port: virtual IPs first, then networks.
 MAX_PER_PORT = 4
 #: An address that has never answered is asked once in so many ticks: a firewall may log each packet.
 CLOSED_EVERY = 30
@@ -32,14 +29,11 @@ CHECKS_PER_TICK = 3
 _OUTSIDE = IPv4Address("85.85.85.85").packed
 
 
-# The passive gateway asks the shared addresses themselves for an answer: ARP says nothing of routes and firewalls.
-
-
 class Pinger:
-    """Asks once a second, and leaves the result in the watched ports, for the heartbeats.
+    """Pings the shared addresses from the passive gateway once a second: ARP proves nothing about routes or firewalls.
 
-    Silence counts only of an address that has answered before, on either gateway: a firewall may be meant to keep it
-    silent.
+    Heartbeats carry the results from the watched ports. Silence counts only if the address has answered before, on
+    either gateway, because a firewall may drop pings on purpose.
     """
 
     def __init__(self, open_socket: Callable[[], EchoSocket] = EchoSocket) -> None:
@@ -53,7 +47,7 @@ class Pinger:
             self._socket.close()
 
     def tick(self, session: NodeRuntime, sources: Mapping[SharedAddress, bytes]) -> None:
-        """Take the answers to the last questions, and ask again.
+        """Read the replies to the last probes, and send new probes.
 
         :param sources: for shared addresses, this gateway's own address in their network.
         """
@@ -90,20 +84,17 @@ class Pinger:
     def _ask(self, question: Question, missed: int) -> None:
         try:
             self._socket = self._socket or self._open_socket()
-        except OSError:  # no descriptor is left: what was not asked does not count
+        except OSError:  # out of descriptors; an unsent probe does not count
             return
         pauses = question.target not in self._has_answered and missed > 2 and missed % CLOSED_EVERY
         if pauses or self._socket.ask(question, insist=missed > 0):
             self._missed[question.target] = missed
 
 
-# Asks the kernel what it would do with guests' packets: its routes, its routing rules, and whether it forwards.
-
-
 class PortFault(NamedTuple):
-    """What is wrong on a port.
+    """A fault on a port.
 
-    :param certain: guests get no answer; else it may be meant.
+    :param certain: guests get no answer; otherwise it may be intended.
     """
 
     port: str
@@ -117,7 +108,7 @@ Samples = list[IPv4Address | IPv6Address]
 
 
 class Routing:
-    """The checks of one set of shared addresses and routes. A gateway that never did a thing is not meant to."""
+    """Asks the kernel how it would route and forward guests' packets. A feature that never worked is not a fault."""
 
     def __init__(self, session: NodeRuntime) -> None:
         lease = session.lease
@@ -134,7 +125,8 @@ class Routing:
         self._checks = deque[Check]([
             self._default_route,
             *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
-            *(partial(self._network, one, _samples(one.network)) for one in lease.networks if one.network),
+            *(partial(self._network, address, _samples(address.network)) for address in lease.networks
+              if address.network),
             *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
         ])  # fmt: skip
         #: None where a fault was seen once only: somebody may just be replacing a route.
@@ -219,7 +211,7 @@ class Routing:
 
 
 def _forwarder(address: SharedAddress) -> tuple[str, int]:
-    """Return whose kernel setting decides on forwarding, and the IP version."""
+    """Return the device whose sysctl controls forwarding, and the IP version."""
     if address.interface.version == 6:
         return "all", 6
     return device_name(address.port) if address.switched else address.port, 4
@@ -236,7 +228,7 @@ def _how_to_find(address: IPv4Address | IPv6Address) -> str:
 
 
 class Reachability:
-    """Looks once a second, reports ill health to the decision core, and has the alarms. It outlives settings."""
+    """Runs the checks once a second, reports to the decision core, and lists alarms. Survives settings changes."""
 
     def __init__(self, pinger: Pinger) -> None:
         self.alarms: list[Alarm] = []
@@ -247,7 +239,7 @@ class Reachability:
         #: For shared addresses, this gateway's own address in their network.
         self._sources: dict[SharedAddress, bytes] = {}
         self._lost_own: set[tuple[str, str]] = set()
-        #: What guests suffered from when this gateway served last, by port: a passive one cannot see its end.
+        #: Faults from this gateway's last active period, by port. A passive gateway cannot see them end.
         self._unreachable: dict[str, PortFault] = {}
 
     def close(self) -> None:
@@ -318,7 +310,7 @@ class Reachability:
 
 
 def _mute_ports(session: NodeRuntime, uplink: str) -> Iterator[PortFault]:
-    """Yield what the other gateway has found. A port that only leads outside may be closed at any time."""
+    """Yield the faults that the peer's pings found. A pure uplink port may legitimately be closed."""
     core = session.core
     if not session.holds() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
         return

@@ -1,8 +1,8 @@
-"""Advertises the active gateway as the guests' router, and takes leave of them when nobody is their router any more.
+"""Sends IPv6 router advertisements from the active gateway.
 
-To guests both gateways are one router: the same link-local address. So a gateway that passes its role on says nothing:
-a last word with a lifetime of 0 would take the default route from guests, who have it from the other one by then. It is
-said only when nobody serves after it: the network is advertised no more, or this gateway ends and hears no other one.
+Both gateways use one link-local address, so guests see one router. A handover therefore sends no final advertisement
+with lifetime 0, which would remove the default route that the peer now serves. It is sent only if a network is no
+longer advertised, or if this gateway stops and hears no peer.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from ..settings.model import Settings
 from . import topology
 from .devices import mac_of
 
-#: Shortest and longest time between two unsolicited ones, s.
+#: Shortest and longest interval between unsolicited advertisements, s.
 LEAST_S, MOST_S = 200.0, 600.0
-#: After a take-over so many come at once and at this distance, s.
+#: Number and interval (s) of the initial advertisements after a takeover.
 FIRST, FIRST_EVERY_S = 3, 4.0
-#: An answer comes within this time, s, and never sooner than the other one after the one before.
+#: Longest delay of a solicited advertisement, and shortest interval between any two, s.
 ANSWER_WITHIN_S, APART_S = 0.5, 3.0
 #: Ports served in one turn of the loop.
 AT_ONCE = 32
@@ -59,13 +59,13 @@ class Wire(Protocol):
 
 @dataclass(frozen=True)
 class AdvertisedPort:
-    """What is advertised on a port, and how.
+    """The advertisement of a port, and the device that sends it.
 
     :param source: the virtual link-local address.
     :param index: the port's number; ``device``, ``device_index``, ``mac``: of what carries the address.
     """
 
-    told: Advertisement
+    advertisement: Advertisement
     source: IPv6Address
     index: int
     device: str
@@ -75,14 +75,14 @@ class AdvertisedPort:
 
 @dataclass
 class _Port:
-    """How it goes on a port. Times are boot time in s.
+    """The state of a port. Times are boot time in s.
 
-    :param told: with the networks that have just ended, until guests have heard of that.
-    :param first: how many are to come at a short distance still.
+    :param advertisement: includes withdrawn prefixes until the initial advertisements are sent.
+    :param first: the number of initial advertisements left.
     """
 
     plan: AdvertisedPort
-    told: Advertisement
+    advertisement: Advertisement
     due: float = NEVER
     first: int = 0
     since: float | None = None
@@ -99,15 +99,15 @@ class Advertiser:
     """
 
     def __init__(self, ports: Mapping[str, AdvertisedPort], wire: Wire | None) -> None:
-        self._ports = {name: _Port(one, one.told) for name, one in ports.items()}
-        self._names = {one.index: name for name, one in ports.items()}
+        self._ports = {name: _Port(plan, plan.advertisement) for name, plan in ports.items()}
+        self._names = {plan.index: name for name, plan in ports.items()}
         self._wire = wire
         self._active = False
         self._due = NEVER
         if wire is not None:
             for index in self._names:
                 wire.listen(index)
-                wire.solicit(index)  # who else is a router here is told soon, not in half an hour
+                wire.solicit(index)  # discover other routers now, not in half an hour
 
     def fileno(self) -> int | None:
         return self._wire.fileno() if self._wire else None
@@ -126,20 +126,20 @@ class Advertiser:
         self._arm()
 
     def stop(self) -> None:
-        """Send nothing any more, not even a last word: the guests' router lives on, on the other gateway."""
+        """Stop without a final advertisement: the peer continues as the same router."""
         self._active = False
         for port in self._ports.values():
             port.due, port.since = NEVER, None
         self._arm()
 
     def take_leave(self) -> None:
-        """Tell guests that they have no router here any more. To be called while the addresses are still held."""
+        """Withdraw the router. Call this while the addresses are still held."""
         if self._active:
-            self._say_farewell((port.plan, replace(port.plan.told, prefixes=())) for port in self._ports.values())
+            self._withdraw((port.plan, replace(port.plan.advertisement, prefixes=())) for port in self._ports.values())
         self.stop()
 
     def succeed(self, former: Advertiser, now: float) -> None:
-        """Go on after a change of settings. To be called while the former one has its socket and addresses still."""
+        """Continue after a change of settings. Call this while ``former`` still has its socket and addresses."""
         if not former._active:
             return
         self._active = True
@@ -147,13 +147,15 @@ class Advertiser:
         for name, before in former._ports.items():
             port = self._ports.get(name)
             if port is None:
-                gone.append((before.plan, _ended(before.told, replace(before.plan.told, prefixes=()))))
+                gone.append(
+                    (before.plan, _ended(before.advertisement, replace(before.plan.advertisement, prefixes=())))
+                )
             elif port.plan == before.plan:
                 self._ports[name] = before
             else:
-                port.told = _ended(before.told, port.plan.told)
+                port.advertisement = _ended(before.advertisement, port.plan.advertisement)
                 port.since, port.last, port.others = before.since, before.last, before.others
-        former._say_farewell(gone)
+        former._withdraw(gone)
         for port in self._ports.values():
             if port.due == NEVER:
                 port.due, port.first = max(now, port.last + APART_S), FIRST
@@ -174,7 +176,7 @@ class Advertiser:
         self._arm()
 
     def receive(self, now: float) -> None:
-        """Take what guests and other routers say."""
+        """Read solicitations and other routers' advertisements."""
         for message in self._wire.receive() if self._wire else ():
             port = self._ports.get(self._names.get(message.index, ""))
             if port is None:
@@ -187,10 +189,10 @@ class Advertiser:
         self._arm()
 
     def _advertise(self, port: _Port, wire: Wire, now: float) -> None:
-        # Who does not forward is nobody's router, whatever the settings say: guests would lose their packets here.
+        # A gateway that does not forward must not be a default router: it would drop guests' packets.
         lifetime_s = ROUTER_LIFETIME_S if forwards(port.plan.device, 6) else 0
-        told = encode(port.told, port.plan.mac, lifetime_s)
-        port.problem = wire.send(told, port.plan.source, port.plan.device_index)
+        message = encode(port.advertisement, port.plan.mac, lifetime_s)
+        port.problem = wire.send(message, port.plan.source, port.plan.device_index)
         if port.problem:
             port.due = now + APART_S
             return
@@ -199,16 +201,16 @@ class Advertiser:
         if port.first:
             port.due = now + FIRST_EVERY_S
         else:
-            port.told, port.due = port.plan.told, now + random.uniform(LEAST_S, MOST_S)
+            port.advertisement, port.due = port.plan.advertisement, now + random.uniform(LEAST_S, MOST_S)
 
-    def _say_farewell(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
-        for one, told in ports if self._wire else ():
-            self._wire.send(encode(told, one.mac, 0), one.source, one.device_index)  # type: ignore[union-attr]
+    def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
+        for plan, advertisement in ports if self._wire else ():
+            self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)  # type: ignore[union-attr]
 
     def _arm(self) -> None:
         self._due = min((port.due for port in self._ports.values()), default=NEVER)
 
-    # What people are shown ------------------------------------------------------------------------------
+    # -- Status -------------------------------------------------------------------------------------------------
 
     def as_dicts(self, now: float) -> list[dict[str, Any]]:
         """Return the form of the control verb ``status``."""
@@ -216,7 +218,7 @@ class Advertiser:
             {
                 "port": name,
                 "address": str(port.plan.source),
-                "networks": [str(one.network) for one in port.plan.told.prefixes],
+                "networks": [str(prefix.network) for prefix in port.plan.advertisement.prefixes],
                 "since_s": None if port.since is None else round(now - port.since, 1),
                 "last_s": None if port.since is None else round(now - port.last, 1),
                 "problem": port.problem if self._active else "",
@@ -226,7 +228,6 @@ class Advertiser:
         ]
 
     def alarms(self, now: float) -> Iterator[Alarm]:
-        """Yield what is to be looked at."""
         for name, port in self._ports.items():
             others = [address for address, until in port.others.items() if until > now]
             if others:
@@ -252,11 +253,11 @@ def _note(port: _Port, router: OtherRouter, now: float) -> None:
         port.others[router.address] = now + min(router.lifetime_s, OTHERS_MOST_S)
 
 
-def _ended(before: Advertisement, told: Advertisement) -> Advertisement:
-    """Return what is told now, with the end of networks that were told before."""
-    present = {one.network for one in told.prefixes}
-    gone = tuple(replace(one, ended=True) for one in before.prefixes if one.network not in present)
-    return replace(told, prefixes=(*told.prefixes, *gone))
+def _ended(before: Advertisement, advertisement: Advertisement) -> Advertisement:
+    """Return the new advertisement, with the prefixes that it drops marked as withdrawn."""
+    present = {prefix.network for prefix in advertisement.prefixes}
+    gone = tuple(replace(prefix, ended=True) for prefix in before.prefixes if prefix.network not in present)
+    return replace(advertisement, prefixes=(*advertisement.prefixes, *gone))
 
 
 def advertiser_of(settings: Settings, found: Mapping[str, Port], devices: Mapping[str, Port]) -> Advertiser:
@@ -266,9 +267,9 @@ def advertiser_of(settings: Settings, found: Mapping[str, Port], devices: Mappin
     :raises NetworkError: there is something to advertise, and no socket for it.
     """
     ports = {}
-    for name, told in topology.advertised_of(settings).items():
+    for name, advertisement in topology.advertised_of(settings).items():
         if name in found:
             carrier = devices.get(name, found[name])
             source, mac = virtual_link_local(settings.cluster_id, name).ip, mac_of(carrier)
-            ports[name] = AdvertisedPort(told, source, found[name].index, carrier.name, carrier.index, mac)
+            ports[name] = AdvertisedPort(advertisement, source, found[name].index, carrier.name, carrier.index, mac)
     return Advertiser(ports, AdvertisingSocket() if ports else None)

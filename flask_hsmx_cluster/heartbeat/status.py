@@ -1,4 +1,4 @@
-"""What people are shown: the status, the alarms, and whether a fail-over would work now. Recomputed each time."""
+"""The heartbeat's part of the status: state, alarms and readiness for a failover."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from .datagram import DropReason
 
 if TYPE_CHECKING:
     from .data_freshness import DataFreshness
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 LOSS_ALARM_PERCENT = 5.0
 #: A clone is shown this long after it was last heard, s.
 CLONE_SHOWN_S = 600.0
-#: Writes that this gateway alone confirms are an alarm after this time, s: the other one may just be starting again.
+#: Delay before unreplicated writes raise an alarm, s. The peer may just be restarting.
 DEGRADED_ALARM_S = 5.0
 
 PHASE_WORDS = {
@@ -152,7 +153,7 @@ def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
         return
     most_s = core.plan.timing.path_down_s
     if core.peer_at is None or now - core.peer_at > most_s / 2 or now - core.contact_since <= most_s:
-        return  # it goes or comes as a whole: what each path has to say is not known yet
+        return  # the peer is just leaving or returning, so single paths cannot be judged yet
     for name in down:
         yield Alarm(
             f"path_{name}", "warning",
@@ -226,7 +227,7 @@ def snapshot(
     dropped: int,
     known: DataFreshness,
 ) -> dict[str, Any]:
-    """Return the fast half of a status, as the control verb ``status`` gives it."""
+    """Return the heartbeat's part of the verb ``status``."""
     if session is None:
         return {
             "node": {
@@ -275,19 +276,13 @@ def snapshot(
         "data": _data(session, now, known),
         "arbiter": core.arbiter.word.name.lower() if core.arbiter.word is not None else None,
         "counters": {
-            **{refusal.value: 0 for refusal in _refusals()},
+            **{refusal.value: 0 for refusal in DropReason},
             **session.codec.counters,
             "mended": session.reconciler.mended,
             "events_dropped": dropped,
             "renewal_slowest_us": int(session.renewal_slowest_s * 1e6),
         },
     }
-
-
-def _refusals() -> Any:
-    from .datagram import DropReason
-
-    return DropReason
 
 
 def _health(causes: frozenset[Cause], core: Core) -> list[dict[str, Any]]:
@@ -378,7 +373,7 @@ def _data(session: NodeRuntime, now: float, known: DataFreshness) -> dict[str, A
 
 
 def _stale(core: Core, known: DataFreshness, now: float) -> dict[str, Any] | None:
-    """Return of when the data is on a gateway that serves, or waits to serve, although newer data may exist."""
+    """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
     waits = core.passive.waits_for_data()
     if not waits and not (core.role is Role.ACTIVE and core.behind):
         return None
@@ -405,17 +400,17 @@ def _phase_text(core: Core) -> str:
 
 def _preference(core: Core) -> dict[str, Any] | None:
     """Return which gateway is preferred, and when it takes over again; None: none is."""
-    one, plan = core.preference, core.plan
+    preference, plan = core.preference, core.plan
     if not plan.preferred or not plan.peer:
         return None
-    left_s = one.left_s()
+    left_s = preference.left_s()
     return {
         "node": plan.preferred,
         "name": plan.peer_name if plan.preferred == plan.peer else "",
-        "delay_s": round(one.delay_s() if one.counts() else plan.preferred_delay_s),
-        "failed": one.failed,
+        "delay_s": round(preference.delay_s() if preference.counts() else plan.preferred_delay_s),
+        "failed": preference.failed,
         "left_s": None if left_s is None else round(left_s),
-        "why": one.why_not() if one.counts() else "",
+        "why": preference.why_not() if preference.counts() else "",
     }
 
 

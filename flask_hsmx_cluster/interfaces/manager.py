@@ -1,4 +1,4 @@
-"""Brings this gateway's own addresses in line with the section *Network interface*.
+"""Sets this gateway's own addresses as the settings section *Network interface* states them.
 
 By default the agent sets them, and sets them again after a boot. A firmware that manages addresses itself takes the
 statement instead: the file ``own-addresses.json`` in the state directory, which the agent writes in either case.
@@ -40,11 +40,11 @@ FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
 #: Former addresses of a port that are remembered.
 MOST_REPLACED = 64
-#: A firmware that sets the addresses itself is waited for at most this long, s: what comes next binds to them.
+#: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
-#: New addresses that the wire is asked for, at most, and how long for each, s: the operator waits.
+#: How many new addresses are probed, and the timeout of each probe, s. The operator is waiting.
 MOST_PROBED, PROBE_TIMEOUT_S = 8, 0.6
-#: How often it is looked at meanwhile, s.
+#: Polling period while waiting for the firmware, s.
 LOOK_EVERY_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
 #: Takes port, address and a time in s; returns the MACs that answer.
@@ -53,12 +53,11 @@ Probe = Callable[[str, str, float], list[str]]
 Record = Callable[[str, str, str, list[str]], None]
 
 
-# Own addresses of this machine: permanent ones, set and removed one at a time. What is leased is nobody's business
-# here: shared addresses and those of DHCP have a lifetime.
-
-
 class KernelAddressSetter:
-    """Reads, sets and removes own addresses. To be used by one thread at a time."""
+    """Reads, sets and removes permanent addresses. Shared and DHCP addresses have a lifetime and are left alone.
+
+    Not thread-safe.
+    """
 
     def present(self) -> Mapping[str, tuple[Interface, ...]]:
         """Return the permanent addresses of each port.
@@ -68,15 +67,15 @@ class KernelAddressSetter:
         return {name: _permanent(port) for name, port in self._ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
-        """Set an address; it outlives others of its subnet (rule 9).
+        """Set an address; it outlives others of its subnet (hard case ``expiry``).
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
         found = self._port(port)
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
-        # The same IPv6 address with another prefix length cannot stand beside it.
-        twins = [one for one in _permanent(found) if one.version == 6 and one.ip == address.ip and one != address]
-        self._send([_message(found, one, RTM_DELADDR) for one in twins], _GONE)
+        # The kernel cannot hold one IPv6 address with two prefix lengths.
+        twins = [held for held in _permanent(found) if held.version == 6 and held.ip == address.ip and held != address]
+        self._send([_message(found, twin, RTM_DELADDR) for twin in twins], _GONE)
         self._send([_message(found, address, RTM_NEWADDR)])
 
     def remove(self, port: str, address: Interface) -> None:
@@ -131,7 +130,7 @@ def _message(port: Port, address: Interface, kind: int) -> bytearray:
 
 
 class AddressSetter(Protocol):
-    """What sets addresses: :class:`~flask_hsmx_cluster.interfaces.manager.KernelAddressSetter`."""
+    """The interface of :class:`KernelAddressSetter`."""
 
     def present(self) -> Addresses: ...
 
@@ -142,10 +141,10 @@ class AddressSetter(Protocol):
 
 @dataclass(frozen=True)
 class WantedAddresses:
-    """What was last put in force.
+    """The content of ``own-addresses.json``.
 
-    :param in_cluster: False once this gateway has left: then its own network settings may say otherwise.
-    :param replaced: what each port had when it was named first, and was given since.
+    :param in_cluster: False after leaving; the gateway's own network settings then take precedence.
+    :param replaced: each port's addresses before the settings first named it, and those it has been given since.
     """
 
     in_cluster: bool = False
@@ -160,18 +159,18 @@ class InterfaceManager:
     """
 
     def __init__(
-        self, state_dir: str, record: Record, by_host: bool = False, hand: AddressSetter | None = None
+        self, state_dir: str, record: Record, by_host: bool = False, setter: AddressSetter | None = None
     ) -> None:
         self._path = Path(state_dir) / FILE
         self.record = record
         self._by_host = by_host
-        self._hand = hand or KernelAddressSetter()
+        self._setter = setter or KernelAddressSetter()
         self._statement = _read(self._path)
         self._trouble = ""
 
     @contextmanager
     def change(self, wanted: Addresses) -> Iterator[None]:
-        """Set what is new, let the caller put the settings in force, then remove what was replaced.
+        """Add the new addresses, let the caller apply the settings, then remove the replaced addresses.
 
         If the caller fails, all is as before.
 
@@ -181,13 +180,13 @@ class InterfaceManager:
         if not self._differs(wanted):
             yield
             return
-        former, before = self._statement, self._hand.present()
+        former, before = self._statement, self._setter.present()
         statement = self._next(wanted, before)
         added = self._begin(statement, before)
         try:
             yield
         except BaseException:
-            self._take_back(former, added, before)
+            self._roll_back(former, added, before)
             raise
         self._finish(statement)
         self.record(
@@ -197,7 +196,7 @@ class InterfaceManager:
         )
 
     def restore(self, wanted: Addresses | None) -> str:
-        """Bring the kernel in line again, as after a boot, or when a port has come; return what was done, in words.
+        """Restore the addresses, as after a boot or when a port has appeared. Return the job's result.
 
         :param wanted: as the settings in force state them; None outside of a cluster, as on a copy of the disk.
         """
@@ -208,9 +207,9 @@ class InterfaceManager:
             if self._differs(wanted):  # a change was interrupted
                 with self.change(wanted):
                     return "stated anew"
-            return "nothing to do" if self._by_host or not wanted else self._mend()
+            return "nothing to do" if self._by_host or not wanted else self._reconcile()
         except ClusterError as error:
-            return self._tell_trouble(error.message)
+            return self._report_failure(error.message)
 
     def leave(self) -> None:
         """Note that this gateway is in no cluster any more. Its addresses stay as they are."""
@@ -220,21 +219,22 @@ class InterfaceManager:
     # -- steps ------------------------------------------------------------------------------------------------
 
     def _differs(self, wanted: Addresses) -> bool:
-        """Return whether something new is stated. A first statement that names no port takes nothing back."""
+        """Return whether the wanted addresses have changed. A first statement without ports is no change."""
         return wanted != self._statement.ports if self._statement.in_cluster else bool(wanted)
 
     def _next(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
-        """Return the statement of what is wanted; it remembers what each port has, or was given in this cluster."""
+        """Return the next statement. It remembers each port's earlier addresses."""
         former = self._statement if self._statement.in_cluster else WantedAddresses()
         replaced = {
             port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MOST_REPLACED:]
-            if port in former.replaced else tuple(one for one in present.get(port, ()) if not address_fault(one))
+            if port in former.replaced
+            else tuple(address for address in present.get(port, ()) if not address_fault(address))
             for port in wanted
         }
         return WantedAddresses(True, wanted, replaced)
 
     def _begin(self, statement: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
-        """Set what is new, or let the host do it; return what was set."""
+        """Add the new addresses, or let the host add them. Return those added here."""
         if self._by_host:
             self._keep(statement)
             self._wait_for_host(statement)
@@ -243,54 +243,54 @@ class InterfaceManager:
         try:
             for port, address in _missing(statement, before):
                 added.append((port, address))
-                self._hand.add(port, address)
+                self._setter.add(port, address)
         except BaseException:
-            self._take_back(self._statement, added, before)
+            self._roll_back(self._statement, added, before)
             raise
         return added
 
-    def _take_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
+    def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
         """Remove what was set. It may have replaced the same IPv6 address with another prefix length."""
         if self._by_host:
             self._keep(former)
         for port, address in added:
             with suppress(NetworkError):
-                self._hand.remove(port, address)
+                self._setter.remove(port, address)
             for twin in before.get(port, ()):
                 if twin.version == 6 and twin.ip == address.ip:
                     with suppress(NetworkError):
-                        self._hand.add(port, twin)
+                        self._setter.add(port, twin)
 
     def _finish(self, statement: WantedAddresses) -> None:
-        """Write the statement down, and remove what was replaced. The settings are in force: nothing can go back."""
+        """Save the statement and remove the replaced addresses. It is too late for a rollback."""
         if self._by_host:
             return
         self._statement = statement
         try:
             self._keep(statement)
-            for port, address in _replaced(self._statement, self._hand.present()):
-                self._hand.remove(port, address)
-        except ClusterError as error:  # what is not written is found out at the next start, from the settings
-            self._tell_trouble(error.message)
+            for port, address in _replaced(self._statement, self._setter.present()):
+                self._setter.remove(port, address)
+        except ClusterError as error:  # the next start derives an unsaved statement from the settings
+            self._report_failure(error.message)
 
-    def _mend(self) -> str:
-        statement, present = self._statement, self._hand.present()
+    def _reconcile(self) -> str:
+        statement, present = self._statement, self._setter.present()
         missing, replaced = _missing(statement, present), _replaced(statement, present)
         for port, address in missing:
-            self._hand.add(port, address)
+            self._setter.add(port, address)
         for port, address in replaced:
-            self._hand.remove(port, address)
+            self._setter.remove(port, address)
         if missing or replaced:
             self.record(
                 "own_addresses_restored", "info", "This gateway's own addresses were set again.",
                 [f"{address} on {port} was missing" for port, address in missing]
                 + [f"{address} on {port} had come back" for port, address in replaced])
         if absent := sorted(statement.ports.keys() - present.keys()):
-            return self._tell_trouble(f"There is no port {', '.join(absent)} on this gateway.")
+            return self._report_failure(f"There is no port {', '.join(absent)} on this gateway.")
         self._trouble = ""
         return "set again" if missing or replaced else "in place"
 
-    def _tell_trouble(self, text: str) -> str:
+    def _report_failure(self, text: str) -> str:
         if text != self._trouble:
             self.record(
                 "own_addresses_failed", "warning", "Not all of this gateway's own addresses could be set.", [text])
@@ -299,7 +299,7 @@ class InterfaceManager:
 
     def _wait_for_host(self, statement: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
-        while _missing(statement, self._hand.present()) and time.monotonic() < until:
+        while _missing(statement, self._setter.present()) and time.monotonic() < until:
             time.sleep(LOOK_EVERY_S)
 
     def _keep(self, statement: WantedAddresses) -> None:
@@ -311,7 +311,7 @@ def check_new(
     settings: Settings, present: Settings, there: Settings, ports: Mapping[str, Sequence[Mapping[str, Any]]],
     probe: Probe,
 ) -> Iterator[Finding]:
-    """Is an address that a gateway is to get somebody's already?
+    """Check that the gateways' new addresses are not in use.
 
     :param present: the settings in force here; ``there``: those that the other gateway is known to have.
     :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
@@ -319,17 +319,17 @@ def check_new(
     """
     held = {str(address.ip): (node.node_id, port) for node in settings.nodes if node.node_id not in ports
             for port, addresses in stated(there.interfaces, node.node_id).items() for address in addresses}
-    held |= {str(address.ip): (node, str(port["name"])) for node, each in ports.items() for port in each
+    held |= {str(address.ip): (node, str(port["name"])) for node, node_ports in ports.items() for port in node_ports
              for address in own_addresses(port)}
-    macs = {str(port["mac"]) for each in ports.values() for port in each}
+    macs = {str(port["mac"]) for node_ports in ports.values() for port in node_ports}
     names = {node.node_id: node.name for node in settings.nodes}
     left = MOST_PROBED
-    for one in settings.interfaces:
-        for node, addresses in one.addresses.items():
-            former = stated(present.interfaces, node).get(one.port, ())
+    for interface in settings.interfaces:
+        for node, addresses in interface.addresses.items():
+            former = stated(present.interfaces, node).get(interface.port, ())
             for ip in (str(address.ip) for address in addresses if address not in former):
-                where = f"interfaces.{one.port}.{node}"
-                owner, port = held.get(ip, (node, one.port))
+                where = f"interfaces.{interface.port}.{node}"
+                owner, port = held.get(ip, (node, interface.port))
                 if owner != node and owner not in ports:
                     yield Finding(
                         "address_in_use",
@@ -343,11 +343,11 @@ def check_new(
                     )
                 elif ip not in held and left > 0:
                     left -= 1
-                    strangers = [mac for mac in _asked(probe, one.port, ip) if mac not in macs]
+                    strangers = [mac for mac in _asked(probe, interface.port, ip) if mac not in macs]
                     if strangers:
                         yield Finding(
                             "address_in_use",
-                            f"Another machine ({', '.join(strangers[:3])}) answers for {ip} on {one.port}.",
+                            f"Another machine ({', '.join(strangers[:3])}) answers for {ip} on {interface.port}.",
                             "Choose a free address, or take it away from that machine.", where,
                         )
 
@@ -360,20 +360,20 @@ def _asked(probe: Probe, port: str, address: str) -> list[str]:
 
 
 def _missing(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
-    """Return what is not there; a port that is missing can come later."""
+    """Return the addresses to add. Missing ports are skipped: they may appear later."""
     return [(port, address) for port, addresses in statement.ports.items() if port in present
             for address in addresses if address not in present[port]]
 
 
 def _replaced(statement: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
-    """Return what is there and was replaced."""
+    """Return the addresses to remove."""
     return [(port, address) for port, addresses in statement.ports.items()
             for address in present.get(port, ()) if address in statement.replaced.get(port, ())
             and address not in addresses]
 
 
 def _read(path: Path) -> WantedAddresses:
-    """Return the statement of a file; an empty one where there is none that can be read."""
+    """Read the statement; an empty one if the file is missing or unreadable."""
     try:
         with open(path, "rb", opener=_without_waiting) as file:
             data = json.loads(file.read(MAX_FILE) or b"")
@@ -395,10 +395,10 @@ def _addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface, ...]
 
 
 def _write(path: Path, statement: WantedAddresses) -> None:
-    """Write a file so that a reader sees the old one or the new one. Whoever may use the control socket may read it."""
+    """Write the statement atomically, readable by the group of the control socket."""
 
     def plain(addresses: Addresses) -> dict[str, Any]:
-        return {port: list(map(str, each)) for port, each in addresses.items()}
+        return {port: list(map(str, of_port)) for port, of_port in addresses.items()}
 
     data = {"in_cluster": statement.in_cluster, "ports": plain(statement.ports), "replaced": plain(statement.replaced)}
     try:

@@ -1,7 +1,7 @@
-"""Other programs that configure the ports: systemd-networkd, NetworkManager, netplan.
+"""Detects other programs that configure the ports: systemd-networkd, NetworkManager, netplan.
 
-Told from files that any user may read, without D-Bus. Whatever stands in them is hostile or outdated: what cannot be
-read, or is not what it should be, is passed over.
+It reads world-readable files and uses no D-Bus. The files may be hostile or outdated, so unreadable and malformed
+content is skipped.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkMan
 #: States in which networkd has nothing to do with a port, or not yet.
 _NOT_MANAGED = {"", "unmanaged", "pending", "initialized", "linger"}
 _NETWORKD_DIRECTORIES = ("etc/systemd", "run/systemd", "usr/local/lib/systemd", "usr/lib/systemd", "lib/systemd")
-#: Files that list addresses of ports, by who reads them.
+#: Files that list addresses of ports, by program.
 _LISTS = {
     "netplan": ("etc/netplan/*.yaml", "run/netplan/*.yaml", "lib/netplan/*.yaml"),
     "ifupdown": ("etc/network/interfaces", "etc/network/interfaces.d/*"),
@@ -57,7 +57,7 @@ _CARRIER_REMEDIES = {
 
 @dataclass(frozen=True)
 class OtherManager:
-    """Something that configures ports of this machine.
+    """A program that configures ports of this machine.
 
     :param name: what people call it.
     :param managed: the ports in question that it manages.
@@ -80,7 +80,7 @@ def find_managers(
     ports: Mapping[str, int], addresses: Collection[str], root: Path = Path("/"),
     links: Mapping[str, int] = MappingProxyType({}), ends: Collection[str] = (),
 ) -> list[OtherManager]:
-    """Return what else configures the network.
+    """Return the other programs that configure the network.
 
     :param ports: the ports in question, by name, with their indices.
     :param addresses: the addresses in question, without prefix length.
@@ -111,7 +111,9 @@ def find_managers(
         )
     there = {name for name, patterns in _LISTS.items() if any(True for _ in _files(root, patterns))}
     found += [
-        OtherManager(name, lists=one) for name, one in lists.items() if name in there and (one or name == "netplan")
+        OtherManager(name, lists=listed)
+        for name, listed in lists.items()
+        if name in there and (listed or name == "netplan")
     ]
     return found
 
@@ -129,7 +131,7 @@ def _running(root: Path) -> set[str]:
 
 
 def _first_processs_ports(root: Path) -> set[str]:
-    """Return the ports of the machine's first process: in another network namespace these daemons have no say."""
+    """Return the ports of PID 1. The daemons do not manage other network namespaces."""
     lines = _text(root / "proc/1/net/dev").splitlines()
     return {line.partition(":")[0].strip() for line in lines if ":" in line}
 
@@ -165,18 +167,18 @@ def _networkd_waits(root: Path, index: int, ends: Collection[str]) -> bool:
 
 
 def _ignores_carrier(root: Path) -> bool:
-    """Return whether NetworkManager is told to keep some port's addresses without a carrier."""
+    """Return whether NetworkManager is configured to keep addresses without a carrier."""
     patterns = (f"{folder}/NetworkManager/conf.d/*.conf" for folder in ("usr/lib", "run", "etc"))
     texts = [_text(root / "etc/NetworkManager/NetworkManager.conf"), *map(_text, _files(root, [*patterns]))]
     return any(re.search(r"^\s*ignore-carrier\s*=\s*(?!no|false|0)\S", text, re.MULTILINE) for text in texts)
 
 
 def _parts(root: Path, name: str) -> list[str]:
-    """Return a file of networkd's and its drop-ins, in the order in which they count; of two directories the first."""
-    main = next((text for one in _NETWORKD_DIRECTORIES if (text := _text(root / one / name))), "")
+    """Return a networkd file and its drop-ins in the order applied. For equal names the first directory wins."""
+    main = next((text for folder in _NETWORKD_DIRECTORIES if (text := _text(root / folder / name))), "")
     parts: dict[str, Path] = {}
-    for one in reversed(_NETWORKD_DIRECTORIES):
-        parts |= {path.name: path for path in _files(root, (f"{one}/{name}.d/*.conf",))}
+    for folder in reversed(_NETWORKD_DIRECTORIES):
+        parts |= {path.name: path for path in _files(root, (f"{folder}/{name}.d/*.conf",))}
     return [main, *(_text(parts[key]) for key in sorted(parts))]
 
 
@@ -198,7 +200,7 @@ def _network_manager_has(root: Path, index: int) -> bool:
 
 
 def _listed(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
-    """Return which addresses stand in files, in whatever notation."""
+    """Return the addresses that occur in the files, in any notation."""
     wanted = {ip_address(address): address for address in addresses}
     found: dict[str, None] = {}
     left = MOST_SEARCHED
@@ -210,7 +212,7 @@ def _listed(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> 
 
 
 def _addresses_in(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
-    """Return which addresses stand in a text, in the notation in which they are wanted."""
+    """Return the addresses that occur in a text, in the notation of ``wanted``."""
     found: dict[str, None] = {}
     for line in text.splitlines():
         for word in _ADDRESS.findall(line.partition("#")[0]):
@@ -261,11 +263,8 @@ def _text(path: Path) -> str:
         os.close(descriptor)
 
 
-# What else configures the shared ports, or does not as it should: for preflight, the status, and as a periodic job.
-
-
 def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
-    """Return what else configures the ports with shared addresses, or lists these addresses; and those of the links."""
+    """Return the programs that configure the shared ports or the links, or that list shared addresses."""
     wanted = topology.shared_by_port(settings)
     ends = {str(end.address.ip): end.port for link in settings.links if link.kind != "service"
             for end in link.ends.values()}  # fmt: skip
@@ -276,7 +275,9 @@ def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager
         requests.close()
     shared = {name: index for name, index in indices.items() if name in wanted}
     links = {name: index for name, index in indices.items() if name in ends.values()}
-    return find_managers(shared, {str(one.address.ip) for one in topology.shared_of(settings)}, root, links, [*ends])
+    return find_managers(
+        shared, {str(planned.address.ip) for planned in topology.shared_of(settings)}, root, links, [*ends]
+    )
 
 
 def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[Finding]:
@@ -284,28 +285,28 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
 
     :param routes: there are shared routes.
     """
-    for one in managers:
-        if one.removes:
-            what = "addresses and routes" if routes and one.removes_routes else "addresses"
+    for manager in managers:
+        if manager.removes:
+            what = "addresses and routes" if routes and manager.removes_routes else "addresses"
             yield Finding(
                 "port_managed",
-                f"{one.name} manages {_few(one.removes)} and takes away {what} that it has not set.",
-                _REMEDIES.get(one.name, _DOCS),
+                f"{manager.name} manages {_few(manager.removes)} and takes away {what} that it has not set.",
+                _REMEDIES.get(manager.name, _DOCS),
                 "virtual_ips.0.port",
                 blocking=False,
             )
-        if one.needs_carrier:
+        if manager.needs_carrier:
             yield Finding(
                 "link_needs_carrier",
-                f"{one.name} waits for a carrier on {_few(one.needs_carrier)}: if this gateway boots while the other "
-                "one is off, that takes minutes.",
-                _CARRIER_REMEDIES.get(one.name, _DOCS),
+                f"{manager.name} waits for a carrier on {_few(manager.needs_carrier)}: if this gateway boots while "
+                "the other one is off, that takes minutes.",
+                _CARRIER_REMEDIES.get(manager.name, _DOCS),
                 blocking=False,
             )
-        if one.lists:
+        if manager.lists:
             yield Finding(
                 "address_listed",
-                f"The files of {one.name} list {_few(one.lists)}: both gateways would have it after a boot.",
+                f"The files of {manager.name} list {_few(manager.lists)}: both gateways would have it after a boot.",
                 f"Remove it there, on both gateways: the cluster sets it where it belongs. {_DOCS}",
                 "virtual_ips.0.address",
                 blocking=False,
@@ -325,30 +326,30 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
 
 
 class ManagersWatch:
-    """Looks again every minute, for the alarms and the list of jobs."""
+    """The periodic job that turns these findings into alarms."""
 
     def __init__(self) -> None:
         self.registry = AlarmRegistry(unique="text")  # several findings can have one key
 
     def look(self, settings: Settings | None) -> str:
-        """Look, and return in words what else configures the network."""
+        """Update the alarms, and describe the other programs."""
         if settings is None:
             self.registry.clear()
             return "not in a cluster"
         managers, now = managers_of(settings), boot_time_s()
         found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
         self.registry.update((Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found), now)
-        return "; ".join(_words(one) for one in managers) or "nothing else configures the network"
+        return "; ".join(_words(manager) for manager in managers) or "nothing else configures the network"
 
 
-def _words(one: OtherManager) -> str:
-    if one.removes:
-        return f"{one.name} manages {_few(one.removes)}, and takes foreign addresses away"
-    if one.lists:
-        return f"{one.name} lists {_few(one.lists)}"
-    if one.managed:
-        return f"{one.name} manages {_few(one.managed)}, and leaves foreign addresses"
-    return f"{one.name} leaves the shared ports alone"
+def _words(manager: OtherManager) -> str:
+    if manager.removes:
+        return f"{manager.name} manages {_few(manager.removes)}, and takes foreign addresses away"
+    if manager.lists:
+        return f"{manager.name} lists {_few(manager.lists)}"
+    if manager.managed:
+        return f"{manager.name} manages {_few(manager.managed)}, and leaves foreign addresses"
+    return f"{manager.name} leaves the shared ports alone"
 
 
 def _few(names: Sequence[str]) -> str:

@@ -1,7 +1,7 @@
 """Collects alarms and events in the agent, and decides which gateway sends the notification.
 
-One voice: the active gateway speaks for both. A passive one hands it what it has to say, and learns what was told, so
-that nothing is told twice if the role moves. One that hears no active gateway, or cannot hand over, speaks for itself.
+The active gateway notifies for both. The passive one forwards its notices and gets the history back, so that a failover
+repeats nothing. It notifies directly if it hears no active gateway or cannot forward.
 """
 
 from __future__ import annotations
@@ -21,26 +21,27 @@ from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..settings.values import Json
 from . import policy
 from .config import Target
 from .message import Message, Notice, clean
 from .policy import Limits, TargetState
 from .state import StateFile
 
-#: Alarms that both gateways raise for one cause, by the beginning of their keys: they are told once.
+#: Key prefixes of alarms that both gateways raise for one cause. They are notified once.
 SHARED = (
     "path_", "loss_", "settings_conflict", "settings_unfit", "scopes_differ", "quarantine_", "conflict_", "joining",
     "mtu_", "settings_undelivered",
 )  # fmt: skip
-#: Events that are told although their severity is only info.
-TOLD = ("active", "joined", "left", "replaced", "maintenance", "copy_done")
-#: Events that an alarm tells, or the event *active* of the other gateway.
+#: Events that are notified although their severity is only info.
+NOTIFIED = ("active", "joined", "left", "replaced", "maintenance", "copy_done")
+#: Events that are covered by an alarm, or by the peer's event *active*.
 COVERED = (
     "alarm_", "degraded", "data_stale", "hold", "wait", "conflict", "clone", "peer_lost", "settings_conflict",
     "apply_failed", "foreign_machine", "passive", "quarantined", "follow_failed", "stall", "late", "pairing_attempt",
     "settings_pending", "settings_refused", "preflight", "was_replaced", "terms_used_up",
 )  # fmt: skip
-#: What another gateway may tell at once.
+#: Limit on the alarms in one report.
 MOST_TOLD = 200
 #: A passive gateway that is not ready is an alarm after this time, s.
 NOT_READY_S = 60.0
@@ -48,31 +49,27 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 3.0
 #: ... where there is no target.
 IDLE_EVERY_S = 10.0
-#: A passive gateway tells the active one at the latest after this time that nothing is new, s.
+#: A passive gateway reports at least this often, s.
 HAND_OVER_EVERY_S = 30.0
-#: What it told counts this long, s.
+#: How long its report is valid, s.
 TOLD_LASTS_S = 90.0
-#: A passive gateway that could not hand over for so long speaks for itself, s.
+#: A passive gateway notifies directly after failing to forward for this long, s.
 ALONE_AFTER_S = 15.0
 #: Messages that are on their way at once.
 MOST_SENDING = 3
 #: Events that are looked at after a restart.
 EVENTS_MOST = 100
-#: Ids of news of the other gateway that are remembered.
+#: How many ids of the peer's notices are remembered.
 TAKEN_MOST = 1000
 #: Failures in a row after which that is an alarm of its own.
 FAILURES_SHOWN = 3
-Json = dict[str, Any]
-
-
-# What there is to tell: alarms and events of this gateway, and which of them are the other gateway's as well.
 
 
 def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gateway: str) -> dict[str, Notice]:
-    """Return alarms of an answer to ``status`` by their identity.
+    """Return alarms as notices, by identity.
 
-    :param node: id of the gateway that raises them; ``other``: of the other one; empty if there is none.
-    :param gateway: name of the one that raises them.
+    :param node: id of the gateway that raises them; ``gateway``: its name.
+    :param other: id of its peer; empty if there is none.
     :raises KeyError, TypeError: a row is malformed.
     """
     found = {}
@@ -85,16 +82,16 @@ def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gat
 
 
 def identity(key: str, node: str, other: str) -> str:
-    """Return which alarm it is, whichever of the two gateways raises it."""
+    """Return an alarm's identity, which is equal on both gateways. One gateway's alarm ends in ``@`` and its id."""
     if key.startswith(SHARED):
         return key
-    if key.startswith("peer_"):  # the other gateway has told it
+    if key.startswith("peer_"):  # relayed from the peer
         return f"{key.removeprefix('peer_')}@{other}"
     return f"{key}@{node}"
 
 
 def events(rows: Iterable[Mapping[str, Any]], gateway: str) -> list[Notice]:
-    """Return what is told of recorded events.
+    """Return the notices for recorded events.
 
     :param rows: of the verb ``events``.
     """
@@ -103,14 +100,16 @@ def events(rows: Iterable[Mapping[str, Any]], gateway: str) -> list[Notice]:
              "warning" if row["kind"] == "active" else row["severity"],
              clean(row["text"]), at=clean(row["at"])).named()
         for row in rows
-        if row["kind"] in TOLD or (row["severity"] != "info" and not row["kind"].startswith(COVERED))
+        if row["kind"] in NOTIFIED or (row["severity"] != "info" and not row["kind"].startswith(COVERED))
     ]  # fmt: skip
 
 
 def not_ready(status: Mapping[str, Any]) -> Alarm | None:
     """Return the alarm that a fail-over would not work, if it would not and no other alarm says so."""
-    told = any(one["severity"] == "critical" for one in status["alarms"]) or status["node"]["maintenance_left_s"]
-    if status["node"]["role"] != "active" or status["peer"] is None or status["readiness"]["ready"] or told:
+    explained = (
+        any(alarm["severity"] == "critical" for alarm in status["alarms"]) or status["node"]["maintenance_left_s"]
+    )
+    if status["node"]["role"] != "active" or status["peer"] is None or status["readiness"]["ready"] or explained:
         return None
     if status["peer"].get("maintenance"):
         return None
@@ -138,7 +137,7 @@ class NotifyManager(Manager):
         self._events: list[Notice] = []
         self._recorded = -1
         self._taken: dict[str, None] = {}
-        self._told: tuple[float, str, dict[str, Notice]] | None = None
+        self._peer_report: tuple[float, str, dict[str, Notice]] | None = None
         self._handed: tuple[float, list[Notice]] = (0.0, [])
         self._started_at = self._in_step_at = boot_time_s()
         self._not_ready = AlarmRegistry()
@@ -151,12 +150,12 @@ class NotifyManager(Manager):
     def targets(self) -> dict[str, Target]:
         """Return the targets in force that are switched on, by name."""
         heads = self._cluster.heads()
-        return {one.name: one for one in heads.applied.settings.notify if one.enabled} if heads else {}
+        return {target.name: target for target in heads.applied.settings.notify if target.enabled} if heads else {}
 
     # -- the job ----------------------------------------------------------------------------------------------
 
     def look(self) -> str:
-        """Collect what there is, tell it or hand it over, and see how what is being sent fares."""
+        """Collect alarms and events, send or forward them, and check on running senders."""
         targets = self.targets()
         with self._lock:
             self._match(targets)
@@ -178,22 +177,23 @@ class NotifyManager(Manager):
         with self._lock:
             self._speak(targets, own, status, now)
             self._memory.save()
-            return f"{len(self._sending)} under way, {sum(len(one.waiting) for one in self._voices().values())} to tell"
+            queued = sum(len(state.waiting) for state in self._states().values())
+            return f"{len(self._sending)} under way, {queued} to tell"
 
-    def _voices(self) -> dict[str, TargetState]:
+    def _states(self) -> dict[str, TargetState]:
         return self._memory.voices
 
     def _match(self, targets: dict[str, Target]) -> None:
-        """Have a voice for each target, and none for those that are gone."""
-        voices = self._voices()
+        """Keep exactly one state for each target."""
+        voices = self._states()
         for name in [name for name in voices if name not in targets]:
             del voices[name]
             if name in self._sending:
                 self._sending.pop(name).end()
         for name, target in targets.items():
-            voice = voices.setdefault(name, TargetState())
+            state = voices.setdefault(name, TargetState())
             if self._matched.get(name, target) != target:  # it may have been corrected: the next message shows
-                voice.flaw, voice.next_at = "", 0.0
+                state.flaw, state.next_at = "", 0.0
         self._matched = targets
 
     def _own_alarms(self, status: Json) -> dict[str, Notice]:
@@ -217,56 +217,56 @@ class NotifyManager(Manager):
         memory.seen = newest
 
     def _skip_events(self) -> None:
-        if self._memory.seen is not None:  # whoever is entered as a target later is not told of old ones
+        if self._memory.seen is not None:  # a target that is added later gets no old events
             self._memory.seen, self._events, self._recorded = None, [], -1
             self._memory.save()
 
-    # -- the active one ---------------------------------------------------------------------------------------
+    # -- sending ------------------------------------------------------------------------------------------------
 
     def _speak(self, targets: dict[str, Target], own: dict[str, Notice], status: Json, now: float) -> None:
-        told, unseen = self._others_alarms(status, now)
-        heard, wall = {**told, **own}, _wall()
+        reported, unseen = self._others_alarms(status, now)
+        heard, wall = {**reported, **own}, _wall()
         grace = now - self._started_at < policy.GRACE_S
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
-            voice, limits = self._voices()[name], limits_of(target)
-            nodes = {ident.rpartition("@")[2] for ident in voice.said if "@" in ident}
-            voice.tell(self._events, now, limits)
-            others = {ident: one for ident, one in heard.items() if one.key != f"notify_{name}"}
-            voice.hear(others, now, wall, limits, unseen=unseen, gone=nodes - known, grace=grace)
-            due = voice.due(now)
+            state, limits = self._states()[name], limits_of(target)
+            nodes = {ident.rpartition("@")[2] for ident in state.said if "@" in ident}
+            state.tell(self._events, now, limits)
+            others = {ident: alarm for ident, alarm in heard.items() if alarm.key != f"notify_{name}"}
+            state.hear(others, now, wall, limits, unseen=unseen, gone=nodes - known, grace=grace)
+            due = state.due(now)
             if due and self._may_send(name):
                 self._begin(name, target, due, wall)
         self._events = []
 
     def _others_alarms(self, status: Json, now: float) -> tuple[dict[str, Notice], set[str]]:
-        """Return what the other gateway has told, and its id if nothing is known of its alarms at present."""
+        """Return the peer's alarms, and its id if they are unknown at present."""
         peer = status["peer"]["id"] if status["peer"] else ""
-        if self._told is not None and self._told[1] == peer and now - self._told[0] < TOLD_LASTS_S:
-            return self._told[2], set()
+        if self._peer_report is not None and self._peer_report[1] == peer and now - self._peer_report[0] < TOLD_LASTS_S:
+            return self._peer_report[2], set()
         return {}, {peer} if peer else set()
 
     def _may_send(self, name: str) -> bool:
         return name not in self._sending and len(self._sending) < MOST_SENDING
 
     def _send_put_off(self, targets: dict[str, Target]) -> None:
-        """Try again for recipients who were put off; in either role, as the other gateway knows nothing of them."""
+        """Retry deferred recipients. This runs in either role, because the peer does not know them."""
         now = boot_time_s()
         for name, target in targets.items():
-            voice = self._voices()[name]
-            due = next((one for one in voice.put_off if one.next_at <= now), None)
-            if due is None or voice.due(now) or not self._may_send(name):  # what nobody has yet goes first
+            state = self._states()[name]
+            due = next((deferred for deferred in state.put_off if deferred.next_at <= now), None)
+            if due is None or state.due(now) or not self._may_send(name):  # unsent notices go first
                 continue
-            if recipients := tuple(one for one in due.recipients if one in target.recipients):
+            if recipients := tuple(recipient for recipient in due.recipients if recipient in target.recipients):
                 self._begin(name, replace(target, recipients=recipients), due.news, _wall())
             else:
-                voice.put_off.remove(due)
+                state.put_off.remove(due)
 
     def _begin(self, name: str, target: Target, news: tuple[Notice, ...], wall: str) -> None:
         try:
-            self._sending[name] = self._send(target, self._message(news, wall, self._voices()[name].dropped))
+            self._sending[name] = self._send(target, self._message(news, wall, self._states()[name].dropped))
         except OSError as error:
-            self._voices()[name].failed(f"The process that sends cannot be started: {error.strerror}.", boot_time_s())
+            self._states()[name].failed(f"The process that sends cannot be started: {error.strerror}.", boot_time_s())
 
     def _message(self, news: tuple[Notice, ...], wall: str, dropped: int = 0) -> Message:
         heads = self._cluster.require_heads()
@@ -278,14 +278,14 @@ class NotifyManager(Manager):
                 continue
             del self._sending[name]
             arrived, answer = result
-            _take_result(self._voices()[name], sending, arrived, answer)
+            _take_result(self._states()[name], sending, arrived, answer)
             self._memory.save()
             if not arrived:
                 log.info("Notification target %s was not reached: %s", name, answer)
             elif sending.flaw or sending.later:
                 log.info("Notification target %s was reached in part: %s", name, answer)
 
-    # -- the passive one --------------------------------------------------------------------------------------
+    # -- forwarding ---------------------------------------------------------------------------------------------
 
     @staticmethod
     def _follows(status: Json) -> bool:
@@ -293,61 +293,61 @@ class NotifyManager(Manager):
         return status["node"]["role"] != "active" and peer is not None and peer["role"] == "active"
 
     def _hand_over(self, own: dict[str, Notice]) -> bool:
-        """Tell the active gateway what there is, and learn what it has told; False if it cannot be told."""
+        """Forward notices to the active gateway and adopt its history; return False on failure."""
         now, alarms = boot_time_s(), list(own.values())
         with self._lock:
-            # What is on its way from here would be told twice.
-            waiting = {name: voice.hand_over() for name, voice in self._voices().items() if name not in self._sending}
+            # Notices that are being sent from here would arrive twice.
+            waiting = {name: state.hand_over() for name, state in self._states().items() if name not in self._sending}
             events, (handed_at, handed) = list(self._events), self._handed
         if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_EVERY_S:
             self._in_step_at = now
             return True
         try:
             answer = self._exchange.ask(
-                "news", timeout_s=3.0, events=[one.as_dict() for one in events],
+                "news", timeout_s=3.0, events=[notice.as_dict() for notice in events],
                 alarms=[{key: getattr(alarm, key) for key in ("ident", "gateway", *Alarm._fields)} for alarm in alarms],
-                waiting={name: [one.as_dict() for one in news] for name, news in waiting.items()},
+                waiting={name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
             )  # fmt: skip
             ledgers = dict(answer["told"])
             with self._lock:
-                self._events = [one for one in self._events if one not in events]
-                for name, voice in self._voices().items():
-                    voice.forget_waiting({one.id for one in waiting.get(name, ())})
-                    voice.adopt(ledgers.get(name, []), now)
+                self._events = [notice for notice in self._events if notice not in events]
+                for name, state in self._states().items():
+                    state.forget_waiting({notice.id for notice in waiting.get(name, ())})
+                    state.adopt(ledgers.get(name, []), now)
                 self._memory.save()
         except (ClusterError, KeyError, TypeError, ValueError, AttributeError) as error:
             log.debug("The active gateway was not told the news: %s", error)
             return False
-        self._handed, self._in_step_at, self._told = (now, alarms), now, None
+        self._handed, self._in_step_at, self._peer_report = (now, alarms), now, None
         return True
 
-    def _on_news(self, sender: str, told: Json) -> Json:
-        """Take what the passive gateway has to say, and return what was told already."""
+    def _on_news(self, sender: str, report: Json) -> Json:
+        """Accept the passive gateway's notices, and return the history."""
         now, targets = boot_time_s(), self.targets()
         if self._cluster.role() != "active":
             raise RequestRefused("This gateway is not the active one.", "Tell people yourself.")
         try:
             other = self._cluster.node_id
             peer = self._cluster.require_heads().applied.settings.peer_of(other)
-            alarms = collect_alarms(told["alarms"], sender, other, peer.name if peer else "")
-            events = [Notice.from_dict(one) for one in list(told["events"])[:EVENTS_MOST]]
-            waiting = {str(name): [Notice.from_dict(one) for one in list(news)[:EVENTS_MOST]]
-                       for name, news in list(dict(told["waiting"]).items())[:EVENTS_MOST]}  # fmt: skip
+            alarms = collect_alarms(report["alarms"], sender, other, peer.name if peer else "")
+            events = [Notice.from_dict(notice) for notice in list(report["events"])[:EVENTS_MOST]]
+            waiting = {str(name): [Notice.from_dict(notice) for notice in list(news)[:EVENTS_MOST]]
+                       for name, news in list(dict(report["waiting"]).items())[:EVENTS_MOST]}  # fmt: skip
         except (KeyError, TypeError, ValueError, AttributeError):
             raise RequestRefused("This is no news.") from None
         with self._lock:
             self._match(targets)
-            self._told = now, sender, alarms
-            told_now = [one.id for one in (*events, *(one for news in waiting.values() for one in news))]
-            new = {one for one in told_now if one not in self._taken}  # an answer that was lost: they come again
+            self._peer_report = now, sender, alarms
+            received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
+            new = received - self._taken.keys()  # they are repeated after a lost reply
             self._taken = dict.fromkeys([*self._taken, *new][-TAKEN_MOST:])
             for name, target in targets.items():
-                fresh = [one for one in (*events, *waiting.get(name, ())) if one.id in new]
-                self._voices()[name].tell(fresh, now, limits_of(target))
+                fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
+                self._states()[name].tell(fresh, now, limits_of(target))
             self._memory.save()
-            return {"told": {name: self._voices()[name].ledger(now) for name in targets}}
+            return {"told": {name: self._states()[name].ledger(now) for name in targets}}
 
-    # -- for people -------------------------------------------------------------------------------------------
+    # -- verbs and status ---------------------------------------------------------------------------------------
 
     def test(self, name: str) -> Json:
         """Send a test message from this gateway, and return what the server said.
@@ -355,7 +355,7 @@ class NotifyManager(Manager):
         :raises RequestRefused: there is no such target, or nothing can be sent at all.
         """
         heads = self._cluster.require_heads()
-        target = next((one for one in heads.applied.settings.notify if one.name == name), None)
+        target = next((candidate for candidate in heads.applied.settings.notify if candidate.name == name), None)
         if target is None:
             raise RequestRefused(f"There is no notification target {name:.40}.", "Look at the list again.")
         wall, gateway = _wall(), self._cluster.config.node_name
@@ -368,11 +368,11 @@ class NotifyManager(Manager):
             raise RequestRefused(f"The process that sends cannot be started: {error.strerror}.") from None
         whole = arrived and not sending.flaw and not sending.later
         if arrived:
-            with self._lock:  # it is reachable again: what waits need not wait any longer
-                if (voice := self._voices().get(name)) is not None:
-                    voice.next_at = 0.0
+            with self._lock:  # the target is reachable again, so the back-off ends
+                if (state := self._states().get(name)) is not None:
+                    state.next_at = 0.0
                     if whole:
-                        voice.flaw = ""
+                        state.flaw = ""
         return {"delivered": whole, "answer": answer, "took_ms": round((boot_time_s() - began) * 1000),
                 "gateway": gateway}  # fmt: skip
 
@@ -383,14 +383,14 @@ class NotifyManager(Manager):
             return [
                 {
                     "name": name,
-                    "waiting": len(voice.waiting) + sum(len(one.news) for one in voice.put_off),
-                    "failures": voice.failures,
-                    "error": voice.error or voice.flaw,
-                    "delivered_s": None if voice.delivered_at is None else round(now - voice.delivered_at, 1),
-                    "next_s": max(0.0, round(voice.next_at - now, 1)) if voice.failures else None,
+                    "waiting": len(state.waiting) + sum(len(deferred.news) for deferred in state.put_off),
+                    "failures": state.failures,
+                    "error": state.error or state.flaw,
+                    "delivered_s": None if state.delivered_at is None else round(now - state.delivered_at, 1),
+                    "next_s": max(0.0, round(state.next_at - now, 1)) if state.failures else None,
                     "speaks": self.speaks,
                 }
-                for name, voice in self._voices().items()
+                for name, state in self._states().items()
             ]
 
     def alarms(self) -> list[Alarm]:
@@ -398,37 +398,37 @@ class NotifyManager(Manager):
         with self._lock:
             return [
                 Alarm(f"notify_{name}", "warning",
-                      f"{name} is not told of alarms: {voice.error}" if voice.failures >= FAILURES_SHOWN
-                      else f"Alarms may not reach every recipient of {name}: {voice.flaw}",
+                      f"{name} is not told of alarms: {state.error}" if state.failures >= FAILURES_SHOWN
+                      else f"Alarms may not reach every recipient of {name}: {state.flaw}",
                       "Test it on the page Notifications.")
-                for name, voice in self._voices().items() if voice.failures >= FAILURES_SHOWN or voice.flaw
+                for name, state in self._states().items() if state.failures >= FAILURES_SHOWN or state.flaw
             ]  # fmt: skip
 
     def stop(self) -> None:
-        """End what is being sent; it is sent again by the next agent."""
+        """Abort running senders. The next agent sends their messages again."""
         with self._lock:
-            self._gather_results()  # but not what has arrived since the last look
+            self._gather_results()  # so that delivered messages are not repeated
             for sending in self._sending.values():
                 sending.end()
             self._sending = {}
             self._memory.save()
 
 
-def _take_result(voice: TargetState, sending: SenderProcess, arrived: bool, answer: str) -> None:
+def _take_result(state: TargetState, sending: SenderProcess, arrived: bool, answer: str) -> None:
     now, news = boot_time_s(), sending.message.news
-    if again := next((one for one in voice.put_off if one.news == news), None):
-        voice.put_off.remove(again)
-        voice.flaw = sending.flaw or voice.flaw
+    if again := next((deferred for deferred in state.put_off if deferred.news == news), None):
+        state.put_off.remove(again)
+        state.flaw = sending.flaw or state.flaw
         if left := (sending.later if arrived else again.recipients):
-            voice.try_later(news, left, answer, now, again.attempts + 1)
+            state.try_later(news, left, answer, now, again.attempts + 1)
     elif not arrived:
-        voice.failed(answer, now)
+        state.failed(answer, now)
     else:
-        voice.delivered(news, now, _wall())
-        if sending.flaw or not sending.later:  # who is put off once more is not known to be reached
-            voice.flaw = sending.flaw
+        state.delivered(news, now, _wall())
+        if sending.flaw or not sending.later:  # a deferred recipient is not known to be reachable
+            state.flaw = sending.flaw
         if sending.later:
-            voice.try_later(news, sending.later, answer, now)
+            state.try_later(news, sending.later, answer, now)
 
 
 def _wall() -> str:
@@ -436,5 +436,4 @@ def _wall() -> str:
 
 
 def limits_of(target: Target) -> Limits:
-    """Return how much a target is told."""
     return Limits(target.least, target.repeat_min * 60.0, target.remind_h * 3600.0)

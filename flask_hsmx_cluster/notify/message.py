@@ -1,4 +1,4 @@
-"""A notice of one alarm or event, and the message that is made of notices."""
+"""Notices and messages. The wording must suit a reader at night, on a phone, who does not know the cluster."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 from uuid import uuid4
 
-#: ``raised``: an alarm is there. ``over``: it is not any more. ``passed``: it came and went before it could be told.
-#: ``reminder``: it is still there. ``event``: something has happened. ``test``: somebody tries the way.
+#: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
+#: be notified. ``event``: a recorded event. ``test``: an operator's test.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
 SEVERITIES = ("info", "warning", "critical")
-#: Longest text of one of them, characters.
+#: Longest text of a notice, characters.
 LONGEST = 600
 #: Longest subject, characters.
 SUBJECT_MOST = 150
@@ -22,16 +22,15 @@ _SIGNS = {
 
 @dataclass(frozen=True)
 class Notice:
-    """One thing to tell.
+    """A notice of one alarm or event.
 
     :param kind: one of :data:`KINDS`.
-    :param ident: which alarm or event it is, alike on both gateways.
+    :param ident: identifies the alarm or event, equally on both gateways.
     :param key: the alarm's key, or the event's kind.
-    :param gateway: name of the gateway that says it.
-    :param severity: of the alarm or event: ``info``, ``warning`` or ``critical``.
+    :param gateway: name of the reporting gateway.
     :param at: when it happened, ISO wall time.
-    :param times: how often an alarm came since it was told last.
-    :param id: of this news; a receiver that gets one twice knows by it.
+    :param times: how often an alarm was raised since its last notice.
+    :param id: lets a receiver detect duplicates.
     """
 
     kind: str
@@ -46,7 +45,7 @@ class Notice:
     id: str = ""
 
     def named(self) -> Notice:
-        """Return the news with an id."""
+        """Return the notice with an id."""
         return self if self.id else replace(self, id=uuid4().hex)
 
     def as_dict(self) -> dict[str, Any]:
@@ -54,9 +53,9 @@ class Notice:
 
     @classmethod
     def from_dict(cls, data: Mapping[str, Any]) -> Notice:
-        """Return news from its dict form, reduced to what is expected.
+        """Read a notice, ignoring unknown keys.
 
-        :raises KeyError, TypeError, ValueError, AttributeError: it is none.
+        :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
         """
         words = {key: clean(data[key]) for key in vars(cls("", "", "", "", "", "")) if key != "times"}
         if words["kind"] not in KINDS or words["severity"] not in SEVERITIES:
@@ -68,7 +67,7 @@ class Notice:
 
 
 def clean(value: object) -> str:
-    """Return a text on one line, of signs that can be printed, and not too long.
+    """Return a text as one printable line of bounded length.
 
     :raises TypeError: it is no text.
     """
@@ -82,17 +81,14 @@ def at_least(severity: str, least: str) -> bool:
     return SEVERITIES.index(severity) >= SEVERITIES.index(least)
 
 
-# The words of a message. They are read at night, on a phone, by somebody who does not know the cluster.
-
-
 @dataclass(frozen=True)
 class Message:
-    """Everything that is told at once.
+    """The notices that are sent together.
 
-    :param gateway: name of the gateway that sends it.
+    :param gateway: name of the sender.
     :param cluster: id of the cluster.
     :param at: when it is sent, ISO wall time.
-    :param dropped: news that waited too long and are not among these.
+    :param dropped: the number of notices that overflowed the queue.
     """
 
     gateway: str
@@ -103,16 +99,16 @@ class Message:
 
     @property
     def severity(self) -> str:
-        """The most severe of what is new; what is over counts as info."""
-        present = [one.severity for one in self.news if one.kind != "over"]
+        """The highest severity of the notices. A cleared alarm counts as info."""
+        present = [notice.severity for notice in self.news if notice.kind != "over"]
         return max(present, key=SEVERITIES.index, default="info")
 
     def as_dict(self) -> dict[str, Any]:
-        return {**vars(self), "news": [one.as_dict() for one in self.news]}
+        return {**vars(self), "news": [notice.as_dict() for notice in self.news]}
 
     @classmethod
     def from_dict(cls, data: dict[str, Any]) -> Message:
-        return cls(**{**data, "news": tuple(Notice.from_dict(one) for one in data["news"])})
+        return cls(**{**data, "news": tuple(Notice.from_dict(notice) for notice in data["news"])})
 
 
 def subject(message: Message) -> str:
@@ -126,7 +122,7 @@ def subject(message: Message) -> str:
 
 def body(message: Message) -> str:
     """Return the whole text, each alarm with what to do about it."""
-    parts = [_paragraph(one) for one in _by_urgency(message.news)]
+    parts = [_paragraph(notice) for notice in _by_urgency(message.news)]
     if message.dropped:
         parts.append(f"{message.dropped} more could not be kept while this message could not be delivered: see the "
                      "events on the page Network / Cluster settings.")  # fmt: skip
@@ -135,7 +131,7 @@ def body(message: Message) -> str:
 
 
 def line(news: Notice) -> str:
-    """Return one news on one line, as a log keeps it."""
+    """Return a notice as one log line."""
     times = f" ({news.times} times)" if news.times > 1 else ""
     remedy = f" {news.remedy}" if news.kind in ("raised", "reminder") and news.remedy else ""
     return f"{_SIGNS[news.kind]}: {news.gateway}: {news.text}{times}{remedy}"
@@ -151,8 +147,8 @@ def _paragraph(news: Notice) -> str:
 
 def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
     kinds = list(_SIGNS)
-    return sorted(news, key=lambda one: (
-        one.kind == "over", -SEVERITIES.index(one.severity), kinds.index(one.kind), one.at))  # fmt: skip
+    return sorted(news, key=lambda notice: (
+        notice.kind == "over", -SEVERITIES.index(notice.severity), kinds.index(notice.kind), notice.at))  # fmt: skip
 
 
 def _clock(iso: str) -> str:

@@ -1,6 +1,6 @@
-"""When a target is told what: once, again, that it is over; how much in one message; and what if it does not answer.
+"""Decides when a target is notified: first notice, repeats, all-clear, batching and retries.
 
-Pure: alarms, events and the time go in, news that is due comes out. Times are boot time in s.
+Pure: alarms, events and the time go in, due notices come out. Times are boot time in s.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from typing import Any
 
 from .message import Notice, at_least
 
-#: What comes within this time, s, is told in one message.
+#: Notices within this time are batched into one message, s.
 SETTLE_S = 3.0
-#: From one message to the next, s: a storm is told in few.
+#: Shortest interval between messages, s. It limits an alarm storm.
 BETWEEN_S = 30.0
 #: After a failure: the first wait, and the longest, s.
 RETRY_S = (10.0, 3600.0)
-#: News that may wait; of more the least severe, oldest first, are dropped and counted.
+#: Limit on waiting notices. Beyond it the least severe, oldest first, are dropped and counted.
 MOST_WAITING = 100
-#: Alarms of which is remembered what was said. More are told when others are over: none is told again and again.
+#: Limit on alarm histories. Further alarms wait for others to clear, so that none is notified repeatedly.
 MOST_SAID = 300
-#: After a start an alarm that is not seen is not over yet: it may just not have been looked at, s.
+#: After a start a missing alarm does not count as cleared for this long, s. Its check may not have run yet.
 GRACE_S = 45.0
 #: Waits before each further attempt for recipients whom a mail server has put off, s; greylisting takes minutes.
 PUT_OFF_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
@@ -31,7 +31,7 @@ MOST_PUT_OFF = 20
 
 @dataclass(frozen=True)
 class Limits:
-    """What a target is told.
+    """A target's threshold and rate limits.
 
     :param least: the least severity.
     :param repeat_s: the same alarm again at the earliest after, s.
@@ -45,11 +45,11 @@ class Limits:
 
 @dataclass
 class AlarmHistory:
-    """What was said of an alarm.
+    """The last notice about an alarm.
 
-    :param at: when, the last time.
-    :param open: the last word was that it is there.
-    :param again: how often it has come since without a word.
+    :param at: when it was queued.
+    :param open: it said that the alarm is raised.
+    :param again: how often the alarm has recurred since then without a notice.
     """
 
     news: Notice
@@ -60,7 +60,7 @@ class AlarmHistory:
 
 @dataclass(frozen=True)
 class PutOff:
-    """A message that some recipients have, and that the mail server wants later for these.
+    """A message that the mail server has deferred for some recipients.
 
     :param attempts: made for these alone.
     """
@@ -73,7 +73,7 @@ class PutOff:
 
 @dataclass
 class TargetState:
-    """One target's part: what it was told, what waits for it, and how it answers."""
+    """A target's history, queue and delivery state."""
 
     said: dict[str, AlarmHistory] = field(default_factory=dict)
     waiting: list[Notice] = field(default_factory=list)
@@ -93,14 +93,14 @@ class TargetState:
         self, alarms: Mapping[str, Notice], now: float, wall: str, limits: Limits, *,
         unseen: Collection[str] = (), gone: Collection[str] = (), grace: bool = False,
     ) -> None:  # fmt: skip
-        """Take note of the alarms that there are.
+        """Queue notices for alarms that were raised or cleared.
 
         :param wall: the present wall time, ISO.
-        :param unseen: ids of gateways of whose alarms nothing is known at present: they are not over.
-        :param gone: ids of gateways that have left: nobody is told of their alarms any more.
-        :param grace: this gateway has just started: nothing is over yet.
+        :param unseen: ids of gateways whose alarms are unknown at present; these are not cleared.
+        :param gone: ids of gateways that have left; their alarms end without a notice.
+        :param grace: this gateway has just started, so nothing is cleared yet.
         """
-        heard = {ident: one for ident, one in alarms.items() if at_least(one.severity, limits.least)}
+        heard = {ident: alarm for ident, alarm in alarms.items() if at_least(alarm.severity, limits.least)}
         for ident, alarm in heard.items():
             self._there(alarm, now, wall, limits)
             self.present.add(ident)
@@ -114,16 +114,16 @@ class TargetState:
         self._bound(now)
 
     def tell(self, events: Iterable[Notice], now: float, limits: Limits) -> None:
-        """Have events told that are severe enough."""
-        for one in events:
-            if at_least(one.severity, limits.least):
-                self._wait(one, now)
+        """Queue the events that are severe enough."""
+        for event in events:
+            if at_least(event.severity, limits.least):
+                self._wait(event, now)
         self._bound(now)
 
     def _there(self, alarm: Notice, now: float, wall: str, limits: Limits) -> None:
         said, ident = self.said.get(alarm.ident), alarm.ident
         if said is None:
-            return self._say("raised", alarm, now, wall) if self._has_room(alarm) else None
+            return self._say("raised", alarm, now, wall) if self._fits(alarm) else None
         worse = said.open and alarm.severity == "critical" != said.news.severity
         quiet = now - said.at < limits.repeat_s
         if ident not in self.present and not said.open:
@@ -139,18 +139,20 @@ class TargetState:
         if said is None or not said.open:
             return
         said.open = False
-        for at, one in enumerate(self.waiting):
-            if one.ident == ident and one.kind in ("raised", "reminder"):
-                if one.kind == "raised":  # nobody knows yet that it was there
-                    self.waiting[at] = replace(one, kind="passed", text=f"{one.text} It was over at {wall[11:19]} UTC.")
+        for at, notice in enumerate(self.waiting):
+            if notice.ident == ident and notice.kind in ("raised", "reminder"):
+                if notice.kind == "raised":  # nobody knows yet that it was there
+                    self.waiting[at] = replace(
+                        notice, kind="passed", text=f"{notice.text} It was over at {wall[11:19]} UTC."
+                    )
                 else:
-                    self.waiting[at] = replace(one, kind="over", at=wall)
+                    self.waiting[at] = replace(notice, kind="over", at=wall)
                 return
         if not silently:
             self._wait(replace(said.news, kind="over", at=wall, times=1, id=""), now)
 
     def _after_the_quiet(self, now: float, wall: str, limits: Limits) -> None:
-        """Say how often an alarm came and went meanwhile, and forget those that nobody needs to know of any more."""
+        """After the repeat interval, report how often an alarm flapped, or forget it."""
         for ident, said in list(self.said.items()):
             if said.open or ident in self.present or now - said.at < limits.repeat_s:
                 continue
@@ -163,9 +165,9 @@ class TargetState:
     def _say(self, kind: str, alarm: Notice, now: float, wall: str, times: int = 1) -> None:
         news = replace(alarm, kind=kind, at=wall, times=times)
         self.said[alarm.ident] = AlarmHistory(news, now)
-        for at, one in enumerate(self.waiting):
-            if one.ident == alarm.ident and one.kind == "raised":
-                if not at_least(one.severity, news.severity):  # with another id: the milder one may be on its way
+        for at, notice in enumerate(self.waiting):
+            if notice.ident == alarm.ident and notice.kind == "raised":
+                if not at_least(notice.severity, news.severity):  # with another id: the milder one may be on its way
                     self.waiting[at] = news.named()
                 return
         self._wait(news, now)
@@ -177,12 +179,12 @@ class TargetState:
 
     def _bound(self, now: float) -> None:
         while len(self.waiting) > MOST_WAITING:
-            least = min(self.waiting, key=lambda one: ("info", "warning", "critical").index(one.severity))
+            least = min(self.waiting, key=lambda notice: ("info", "warning", "critical").index(notice.severity))
             self.waiting.remove(least)
             self.dropped += 1
 
-    def _has_room(self, alarm: Notice) -> bool:
-        """Return whether one more alarm can be remembered; the first that is over makes room, a critical one has it."""
+    def _fits(self, alarm: Notice) -> bool:
+        """Return whether the history can take an alarm, evicting a cleared one. A critical alarm always fits."""
         if len(self.said) >= MOST_SAID and alarm.severity != "critical":
             past = next((ident for ident, said in self.said.items() if not said.open and ident not in self.present), "")
             if not past:
@@ -198,20 +200,21 @@ class TargetState:
         return tuple(self.waiting) if ripe else ()
 
     def delivered(self, sent: Sequence[Notice], now: float, wall: str = "") -> None:
-        """Take note that a message has arrived. Of an alarm that ended while it was on its way the end is still due.
+        """Record a delivery. An alarm that was cleared during it still needs its all-clear.
 
         :param wall: the present wall time, ISO.
         """
-        told = {one.id: one for one in sent}
+        by_id = {notice.id: notice for notice in sent}
         self.waiting = [
-            replace(told[one.id], kind="over", at=wall or one.at, times=1, id="").named() if one.id in told else one
-            for one in self.waiting if one != told.get(one.id)
+            replace(by_id[notice.id], kind="over", at=wall or notice.at, times=1, id="").named() if notice.id in by_id
+            else notice
+            for notice in self.waiting if notice != by_id.get(notice.id)
         ]  # fmt: skip
         self.failures, self.error, self.dropped = 0, "", 0
         self.delivered_at, self.next_at, self.waits_since = now, now + BETWEEN_S, now
 
     def failed(self, why: str, now: float) -> None:
-        """Take note that it has not: the next attempt comes later each time."""
+        """Record a failed delivery, and back off."""
         self.failures += 1
         self.error = why
         first, longest = RETRY_S
@@ -230,24 +233,24 @@ class TargetState:
     # -- the other gateway ------------------------------------------------------------------------------------
 
     def ledger(self, now: float) -> list[dict[str, Any]]:
-        """Return what the target was told and has got, for the gateway that may go on with it."""
-        unsent = {one.ident for one in self.waiting}
+        """Return the history of delivered notices, for the peer."""
+        unsent = {notice.ident for notice in self.waiting}
         return [
             {"news": said.news.as_dict(), "age_s": now - said.at, "open": said.open, "again": said.again}
             for ident, said in self.said.items() if ident not in unsent
         ]  # fmt: skip
 
     def adopt(self, ledger: Iterable[Mapping[str, Any]], now: float) -> None:
-        """Take over what the target was told by the other gateway, in place of what is known here.
+        """Replace the history with the peer's.
 
-        :raises KeyError, TypeError, ValueError, AttributeError: it is no ledger.
+        :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
         """
         self.said = dict(map(lambda row: _said(row, now), list(ledger)[:MOST_SAID]))
         self.present = {ident for ident, said in self.said.items() if said.open}
 
     def hand_over(self) -> list[Notice]:
-        """Return what the other gateway is to tell instead of this one; what lasts it sees for itself."""
-        return [one for one in self.waiting if one.kind not in ("raised", "reminder")]
+        """Return the notices to forward. The peer derives those of raised alarms itself."""
+        return [notice for notice in self.waiting if notice.kind not in ("raised", "reminder")]
 
     def forget_waiting(self, handed: Collection[str]) -> None:
         """Drop what the other gateway has taken over, and what it sees for itself. It sends from now on.
@@ -255,44 +258,48 @@ class TargetState:
         :param handed: ids.
         """
         self.waiting = [
-            one for one in self.waiting if one.id not in handed and one.kind not in ("raised", "reminder")
+            notice for notice in self.waiting if notice.id not in handed and notice.kind not in ("raised", "reminder")
         ]  # fmt: skip
         self.failures, self.error, self.flaw, self.next_at = 0, "", "", 0.0
 
     # -- on disk ----------------------------------------------------------------------------------------------
 
     def to_dict(self, now: float) -> dict[str, Any]:
-        """Return the form in which it survives the agent. Times become ages: after a boot the clock begins anew."""
+        """Return the stored form. Times become ages, because the clock restarts at boot."""
         return {
             "said": [
                 {"news": said.news.as_dict(), "age_s": now - said.at, "open": said.open, "again": said.again}
                 for said in self.said.values()
             ],
-            "waiting": [one.as_dict() for one in self.waiting],
+            "waiting": [notice.as_dict() for notice in self.waiting],
             "dropped": self.dropped,
             "flaw": self.flaw,
             "put_off": [
-                {"news": [news.as_dict() for news in one.news], "recipients": one.recipients, "attempts": one.attempts}
-                for one in self.put_off
+                {
+                    "news": [news.as_dict() for news in deferred.news],
+                    "recipients": deferred.recipients,
+                    "attempts": deferred.attempts,
+                }
+                for deferred in self.put_off
             ],
         }
 
     @classmethod
     def from_dict(cls, data: Mapping[str, Any], now: float, passed_s: float) -> TargetState:
-        """Return what was kept.
+        """Restore the stored form.
 
         :param passed_s: since then, s.
         :raises KeyError, TypeError, ValueError, AttributeError: it cannot be read.
         """
-        voice = cls(waiting=[Notice.from_dict(one) for one in data["waiting"]][:MOST_WAITING], waits_since=now)
-        voice.dropped = int(data["dropped"])
-        voice.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
-        for one in data.get("put_off", ()):
-            news, to = tuple(map(Notice.from_dict, one["news"])), tuple(map(str, one["recipients"]))
+        state = cls(waiting=[Notice.from_dict(row) for row in data["waiting"]][:MOST_WAITING], waits_since=now)
+        state.dropped = int(data["dropped"])
+        state.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
+        for row in data.get("put_off", ()):
+            news, to = tuple(map(Notice.from_dict, row["news"])), tuple(map(str, row["recipients"]))
             if news:
-                voice.try_later(news, to, voice.flaw, now, max(0, int(one["attempts"])))
-        voice.adopt(data["said"], now - passed_s)
-        return voice
+                state.try_later(news, to, state.flaw, now, max(0, int(row["attempts"])))
+        state.adopt(data["said"], now - passed_s)
+        return state
 
 
 def _said(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:

@@ -1,6 +1,6 @@
-"""What was told and what waits, kept over a restart of the agent: a small file in the state directory.
+"""Keeps the notification history and queues across restarts, in a file in the state directory.
 
-No secret is in it. If it cannot be read, nothing was told yet; if it cannot be written, the agent goes on without.
+The file holds no secret. An unreadable file counts as empty, and a failed write does not stop the agent.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from .policy import TargetState
 log = logging.getLogger(__name__)
 
 FILE_NAME = "notifications.json"
-#: More than a file of ours has, bytes.
+#: Limit on the file's size, bytes.
 MOST = 8 * 1024 * 1024
 
 
 @dataclass
 class StateFile:
-    """What survives the agent.
+    """The stored state.
 
     :param voices: by name of the target.
     :param seen: id of the newest event that was taken up; None: none was.
@@ -40,13 +40,12 @@ class StateFile:
 
     @classmethod
     def load(cls, directory: str) -> StateFile:
-        """Return what was kept in the state directory."""
         path = Path(directory) / FILE_NAME
         try:
             with path.open("rb") as file:
                 data = json.loads(file.read(MOST))
             now, passed_s = boot_time_s(), max(0.0, -Moment(**data["at"]).left_s())
-            voices = {str(name): TargetState.from_dict(one, now, passed_s) for name, one in data["voices"].items()}
+            voices = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
             return cls(path, voices, None if data["seen"] is None else int(data["seen"]))
         except FileNotFoundError:
             return cls(path)
@@ -55,13 +54,13 @@ class StateFile:
             return cls(path)
 
     def save(self) -> None:
-        """Write what is new."""
+        """Write the state if it has changed."""
         now = boot_time_s()
-        told = {name: voice.to_dict(now) for name, voice in self.voices.items()}
-        content = json.dumps([_without_ages(told), self.seen])
+        states = {name: voice.to_dict(now) for name, voice in self.voices.items()}
+        content = json.dumps([_without_ages(states), self.seen])
         if content == self._written:
             return
-        data = {"at": asdict(Moment.after()), "seen": self.seen, "voices": told}
+        data = {"at": asdict(Moment.after()), "seen": self.seen, "voices": states}
         try:
             file_io.write(self.path, json.dumps(data))
             self._written = content
@@ -71,5 +70,5 @@ class StateFile:
             self._trouble.over()
 
 
-def _without_ages(told: Mapping[str, Any]) -> Any:
-    return {name: {**one, "said": [{**said, "age_s": 0} for said in one["said"]]} for name, one in told.items()}
+def _without_ages(states: Mapping[str, Any]) -> Any:
+    return {name: {**state, "said": [{**said, "age_s": 0} for said in state["said"]]} for name, state in states.items()}

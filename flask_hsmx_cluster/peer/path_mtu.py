@@ -1,7 +1,7 @@
 """Finds MTU black holes: paths that carry small heartbeats and drop large packets.
 
-Each gateway listens on every path and asks the other one to send probes. So each measures one direction, and it
-tells the other what it has found. A partner that does not know the request is not judged.
+Each gateway listens on every path and asks the peer for probes of many sizes, counted as an MTU is. So each measures
+one direction and reports the result. A peer that does not know the request is not judged.
 """
 
 from __future__ import annotations
@@ -15,23 +15,24 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
-from ..settings.values import whole
+from ..settings.values import between, read
 from .rpc import PeerRPC
 
 #: IEEE 802 local experimental EtherType 2. Heartbeats have the first, so their socket hears no probe.
 ETHERTYPE = 0x88B6
-#: What switches, tunnels and PPPoE commonly pass, bytes; the last one passes wherever a heartbeat does.
+#: Common MTUs of switches, tunnels and PPPoE, bytes. The last passes wherever a heartbeat does.
 SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
 #: The probe that fills the MTU is sent this often: a lost packet is no black hole.
 COPIES = 4
 LARGEST = 65535
+_Size = Annotated[int, between(1, LARGEST)]
 #: Packets that a listener reads at most: a guest may flood it.
 MOST_READ = 256
 _SIOCGIFMTU = 0x8921
@@ -48,9 +49,6 @@ LATE_S = 0.2
 ROUNDS = 3
 _TOKEN = 16
 _CABLES = frozenset({"sync", "backup"})
-
-
-# Probes of many sizes over one path, to find the largest packet that arrives. Sizes count as an MTU does.
 
 
 @dataclass(frozen=True)
@@ -84,11 +82,11 @@ class OverUdp:
 
     @contextmanager
     def _bound(self, udp_port: int) -> Iterator[socket.socket]:
-        with socket.socket(socket.AF_INET6 if ":" in self.local else socket.AF_INET, socket.SOCK_DGRAM) as one:
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(udp_port))
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.port.encode() + b"\0")
-            one.bind((self.local, udp_port))
-            yield one
+        with socket.socket(socket.AF_INET6 if ":" in self.local else socket.AF_INET, socket.SOCK_DGRAM) as bound:
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(udp_port))
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.port.encode() + b"\0")
+            bound.bind((self.local, udp_port))
+            yield bound
 
 
 @dataclass(frozen=True)
@@ -155,11 +153,11 @@ class MtuReading(NamedTuple):
 
 
 class PathMtu(Manager):
-    """Measures what each path carries, names black holes, and steers bulk traffic around them.
+    """Measures each path, reports black holes, and steers bulk traffic around them.
 
-    A reading stands until the next one: a gateway that is away has mended no switch.
+    A reading is valid until the next: the peer's absence does not repair a switch.
 
-    :param soon: has a job run now.
+    :param soon: runs a job now.
     """
 
     def __init__(self, cluster: Cluster, exchange: PeerRPC, soon: Callable[[str], None]) -> None:
@@ -203,8 +201,9 @@ class PathMtu(Manager):
     def _losses(self, name: str) -> Iterator[str]:
         own, peer = self._cluster.config.node_name, self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
-            if (one := readings.get(name)) and one.black_hole:
-                yield f"From {sender} to {receiver} packets of {one.arrived} bytes arrive, those of {one.sent} do not."
+            if (reading := readings.get(name)) and reading.black_hole:
+                yield (f"From {sender} to {receiver} packets of {reading.arrived} bytes arrive, "
+                       f"those of {reading.sent} do not.")  # fmt: skip
 
     # -- measuring --------------------------------------------------------------------------------------------
 
@@ -216,31 +215,42 @@ class PathMtu(Manager):
             try:
                 found = self._round(probes)
                 for _ in range(ROUNDS - 1):
-                    new = [name for name, one in found.items() if one.black_hole and one != self._inbound.get(name)]
+                    new = [
+                        name
+                        for name, reading in found.items()
+                        if reading.black_hole and reading != self._inbound.get(name)
+                    ]
                     again = self._round({name: probes[name] for name in new}) if new else {}
-                    found = {name: one for name, one in found.items() if name not in new or again.get(name) == one}
+                    found = {
+                        name: reading
+                        for name, reading in found.items()
+                        if name not in new or again.get(name) == reading
+                    }
                 if self._note(self._inbound, found):
-                    self._round({})  # only to tell
+                    self._round({})  # only reports the readings
             except PeerUnavailable as error:
                 return f"not measured: {error.message}"
             except RequestRefused as error:  # an older version: nothing would ever end an alarm
                 self._keep_only({})
                 return f"not measured: {error.message}"
-        return ", ".join(f"{name}: {one.arrived}" for name, one in found.items()) or "no probe has arrived"
+        return ", ".join(f"{name}: {reading.arrived}" for name, reading in found.items()) or "no probe has arrived"
 
     def _round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
-        """Have probes sent once. A path over which none arrives is left out: its heartbeats tell of that."""
+        """Request one round of probes. A path on which none arrives is skipped: its heartbeats raise the alarm."""
         tokens, listeners = {}, {}  # a token for each path: a port hears the frames of its VLANs, too
         with ExitStack() as stack:
             for name, probe in probes.items():
                 with suppress(OSError):
                     listeners[name], tokens[name] = stack.enter_context(probe.listener()), os.urandom(_TOKEN)
-            told = self._exchange.ask(
-                "probe_mtu", ASK_S, tokens={name: one.hex() for name, one in tokens.items()}, found=dict(self._inbound)
+            reply = self._exchange.ask(
+                "probe_mtu",
+                ASK_S,
+                tokens={name: token.hex() for name, token in tokens.items()},
+                found=dict(self._inbound),
             )
             try:
-                sent = {name: whole(told["sent"][name], 1, LARGEST) for name in tokens if name in told["sent"]}
-                self._note(self._outbound, _readings(told["found"]))
+                sent = {name: read(_Size, reply["sent"][name]) for name in tokens if name in reply["sent"]}
+                self._note(self._outbound, _readings(reply["found"]))
             except (AttributeError, KeyError, TypeError, ValueError):
                 raise PeerUnavailable("The other gateway's answer cannot be read.", "Are both up to date?") from None
             deadline = time.monotonic() + LATE_S
@@ -252,7 +262,7 @@ class PathMtu(Manager):
 
     def _on_probe(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         try:
-            tokens = {name: bytes.fromhex(one)[:_TOKEN] for name, one in arguments["tokens"].items()}
+            tokens = {name: bytes.fromhex(token)[:_TOKEN] for name, token in arguments["tokens"].items()}
             found = _readings(arguments["found"])
         except (AttributeError, KeyError, TypeError, ValueError):
             raise RequestRefused("The request for probes cannot be read.", "Are both gateways up to date?") from None
@@ -270,14 +280,18 @@ class PathMtu(Manager):
         seen, udp_port = self._cluster.hot.snapshot(), self._cluster.config.heartbeat_port
         paths = seen["paths"]
         probes: dict[str, Probe] = {
-            one["name"]: OverUdp(one["port"], one["local"], one["remote"], udp_port) for one in paths if one["remote"]
+            path["name"]: OverUdp(path["port"], path["local"], path["remote"], udp_port)
+            for path in paths
+            if path["remote"]
         }
         linked = {probe.port for probe in probes.values()}  # one cable, one alarm
-        if bare := [one for one in paths if one["port"] not in linked]:
+        if bare := [path for path in paths if path["port"] not in linked]:
             macs = self._cluster.hot.peer_macs()
-            probes |= {one["name"]: OverEthernet(one["port"], mac) for one in bare if (mac := macs.get(one["port"]))}
+            probes |= {
+                path["name"]: OverEthernet(path["port"], mac) for path in bare if (mac := macs.get(path["port"]))
+            }
         self._peer_name = seen["peer"]["name"] if seen["peer"] else ""
-        self._living = {one["name"] for one in paths if one["state"] != "down"}
+        self._living = {path["name"] for path in paths if path["state"] != "down"}
         self._keep_only(probes)
         return {name: probe for name, probe in probes.items() if name in self._living}
 
@@ -294,9 +308,13 @@ class PathMtu(Manager):
             self._probes = probes
 
     def _note(self, readings: dict[str, MtuReading], found: dict[str, MtuReading]) -> bool:
-        """Take new readings of one direction; return whether they are news."""
+        """Store readings of one direction; return whether any has changed."""
         with self._lock:
-            news = {name: one for name, one in found.items() if name in self._probes and one != readings.get(name)}
+            news = {
+                name: reading
+                for name, reading in found.items()
+                if name in self._probes and reading != readings.get(name)
+            }
             readings.update(news)
             holes = frozenset(name for name in self._probes if any(self._losses(name)))
             # A black hole is still better than a cable that is cut.
@@ -304,5 +322,5 @@ class PathMtu(Manager):
             return bool(news)
 
 
-def _readings(told: Any) -> dict[str, MtuReading]:
-    return {name: MtuReading(*(whole(size, 1, LARGEST) for size in sizes)) for name, sizes in told.items()}
+def _readings(report: Any) -> dict[str, MtuReading]:
+    return {name: MtuReading(*(read(_Size, size) for size in sizes)) for name, sizes in report.items()}

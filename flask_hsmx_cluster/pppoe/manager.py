@@ -1,6 +1,6 @@
-"""PPPoE connections as the agent tends them: what is recorded of them, and what the other gateway knows.
+"""PPPoE in the agent: records events, and reports the active gateway's sessions to the peer.
 
-The other gateway is told the active's sessions. If that one dies, it can tell the provider that they are over.
+If the active gateway dies, the peer can then terminate these sessions at the provider.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from . import config
 
 PPPOE_JOB = "PPPoE: look"
 LOOK_EVERY_S = 1.0
-#: The other gateway is told sessions again after a failure only this much later, s.
+#: Retry delay after a failed report to the peer, s.
 SHARE_AGAIN_S = 10.0
 _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
 _SESSION_KEYS = ("name", "session", "concentrator_mac", "mac")
 
 
 class PPPoEManager(Manager):
-    """Watches the connections, and carries out what an operator wants of one.
+    """Watches the connections and runs operators' commands.
 
     :param services: knows the process that dials.
     """
@@ -36,8 +36,8 @@ class PPPoEManager(Manager):
         self._states: dict[str, str] = {}
         self._shared: list[dict[str, Any]] = []
         self._share_at = 0.0
-        exchange.handle("pppoe", lambda _sender, told: self._here(str(told.get("name")), told.get("connect") is True))
-        exchange.handle("pppoe_sessions", lambda _sender, told: self._on_sessions(told.get("sessions")))
+        exchange.handle("pppoe", lambda _sender, wish: self._here(str(wish.get("name")), wish.get("connect") is True))
+        exchange.handle("pppoe_sessions", lambda _sender, report: self._on_sessions(report.get("sessions")))
 
     def periodic_jobs(self) -> Periodic:
         return {PPPOE_JOB: (self._period_s, self.look)}
@@ -52,7 +52,7 @@ class PPPoEManager(Manager):
         return found
 
     def look(self) -> str:
-        """Record what has changed, and tell the other gateway the sessions."""
+        """Record state changes, and report the sessions to the peer."""
         rows = self.status()
         for row in rows:
             self._note(row)
@@ -66,9 +66,9 @@ class PPPoEManager(Manager):
         return f"{len(sessions)} of {len(rows)} up"
 
     def command(self, name: str, connect: bool) -> dict[str, Any]:
-        """Connect or disconnect a connection, wherever the role is.
+        """Connect or disconnect on the active gateway.
 
-        :raises ClusterError: it cannot be.
+        :raises ClusterError: it is refused.
         """
         if self._cluster.role() == "active":
             return self._here(name, connect)
@@ -103,10 +103,14 @@ class PPPoEManager(Manager):
         except ClusterError:  # an older version: it has no need to know
             self._shared = sessions
 
-    def _on_sessions(self, told: Any) -> dict[str, Any]:
-        if not isinstance(told, list) or len(told) > config.MAX_CONNECTIONS or not all(map(_is_session, told)):
+    def _on_sessions(self, sessions: Any) -> dict[str, Any]:
+        if (
+            not isinstance(sessions, list)
+            or len(sessions) > config.MAX_CONNECTIONS
+            or not all(map(_is_session, sessions))
+        ):
             raise RequestRefused("These are no sessions.")
-        self._cluster.peer_sessions = [{key: row[key] for key in _SESSION_KEYS} for row in told]
+        self._cluster.peer_sessions = [{key: row[key] for key in _SESSION_KEYS} for row in sessions]
         return {}
 
 

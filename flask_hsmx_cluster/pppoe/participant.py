@@ -1,9 +1,9 @@
-"""PPPoE connections follow the role: they are dialled on the active gateway only, and never on both.
+"""Dials PPPoE connections on the active gateway only, never on both.
 
-Becoming active, a gateway dials at once if the other one has released the role, for then it has ended its sessions
-before. Else it waits as long as the other gateway's process may go on without its agent (``bound_s``), and a moment.
+After a handover the gateway dials at once, because the peer has ended its sessions. Otherwise it waits as long as the
+peer's worker may outlive its agent (``bound_s``), plus a margin.
 
-One thread of its own starts every ``pppd`` and reads its log; the participant's methods tell it what is wanted.
+One thread starts every ``pppd`` and reads its log. The participant's methods only set the wanted state.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ..services.participant import Transition
 from .pppd import Connection, Pppd, end_orphans, send_padt
 
 log = logging.getLogger(__name__)
-#: A session gets this long to end properly before it is ended the hard way, s; less than a hand-over waits for it.
+#: Time for a clean disconnect before pppd is killed, s; less than a handover waits.
 RELEASE_S = 0.4
 #: Added to the bound of the other gateway's process: it needs a moment to end what it runs, s.
 MARGIN_S = 0.1
@@ -38,12 +38,12 @@ REDIAL_S = (1.0, 60.0)
 REFUSED_S = (15.0, 600.0)
 #: An active gateway without a session is an alarm after this time, s, or as soon as it is known why.
 PATIENCE_S = 15.0
-#: A session that lasted this long begins anew with the first wait, s.
+#: A session that lasts this long resets the back-off, s.
 LASTED_S = 30.0
 
 
 class Dialler:
-    """One connection: what is wanted of it, and what it does. Everything is done by the thread, under its lock."""
+    """The wanted and actual state of one connection. Used only under the participant's lock."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -88,7 +88,7 @@ class Dialler:
             self._end_by = self._end_by or boot_time_s()
 
     def look(self, now: float) -> float:
-        """See what has become of it. Returns when to look again (boot time, s)."""
+        """Update the state from pppd. Return when to poll again (boot time, s)."""
         if self.pppd is None:
             return self.due_at
         was_up = self.up
@@ -104,18 +104,18 @@ class Dialler:
                 self.pppd.told.fault = f"The provider did not finish within {DIAL_MOST_S:.0f} s."
                 self.release(now)
             return now + 60 if self.up else self.since + DIAL_MOST_S + 0.01
-        told = self.pppd.told
-        ended = bool(self._end_by) and not told.fault
+        progress = self.pppd.told
+        ended = bool(self._end_by) and not progress.fault
         lasted_s = now - self.since if was_up else 0.0
         self.pppd, self._end_by, self.since = None, 0.0, now
         if ended:
             self.attempts, self.due_at = 0, 0.0
             return now
-        self.fault, self.refused = told.fault, told.wrong_password
+        self.fault, self.refused = progress.fault, progress.wrong_password
         self._trouble.failed(f"PPPoE connection {self.connection.name}: {self.fault}")
         if lasted_s >= LASTED_S:
             self.attempts = 1
-        self._wait(now, REFUSED_S if told.wrong_password else REDIAL_S)
+        self._wait(now, REFUSED_S if progress.wrong_password else REDIAL_S)
         return self.due_at
 
     def _wait(self, now: float, bounds: tuple[float, float]) -> None:
@@ -143,7 +143,7 @@ class PPPoE:
         self._wakeup, self._alarm = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._thread: threading.Thread | None = None
 
-    # -- what is wanted ----------------------------------------------------------------------------------------
+    # -- steps and commands -------------------------------------------------------------------------------------
 
     def configure(self, setup: Mapping[str, Any]) -> None:
         """Take the connections; those that did not change go on.
@@ -207,7 +207,7 @@ class PPPoE:
             self._wake()  # the thread has timers of its own; this is for a clock that stood still
 
     def command(self, **wish: Any) -> None:
-        """An operator's wish for the connection ``name``: ``connect`` now, or else disconnect until the role moves.
+        """Dial the connection ``name`` now (``connect``), or disconnect it until the role moves.
 
         :raises RequestRefused: there is no such connection, it is switched off, or this gateway is not the active one.
         """
@@ -283,11 +283,13 @@ class PPPoE:
         return min(again)
 
     def _end_session_of_other(self, line: Dialler) -> None:
-        """Tell the provider that a session which the other gateway left behind is over, before it is dialled anew."""
-        left = [one for one in self._others if one["name"] == line.connection.name]
-        self._others = [one for one in self._others if one not in left]
-        for one in left:
-            send_padt(line.connection.port, str(one["mac"]), str(one["concentrator_mac"]), int(one["session"]))
+        """Terminate the peer's leftover session at the provider before dialling."""
+        left = [leftover for leftover in self._others if leftover["name"] == line.connection.name]
+        self._others = [leftover for leftover in self._others if leftover not in left]
+        for leftover in left:
+            send_padt(
+                line.connection.port, str(leftover["mac"]), str(leftover["concentrator_mac"]), int(leftover["session"])
+            )
 
     def _all(self) -> list[Dialler]:
         return [*self._lines.values(), *self._leaving]
@@ -296,7 +298,7 @@ class PPPoE:
         return self._serving and line.connection.enabled and not line.held
 
     def _release(self) -> None:
-        """End every session properly within :data:`RELEASE_S`, those that do not end the hard way."""
+        """Disconnect every session, and kill those that take longer than :data:`RELEASE_S`."""
         with self._changed:
             self._serving = False
             now = boot_time_s()
@@ -312,19 +314,26 @@ class PPPoE:
         with contextlib.suppress(BlockingIOError):  # it is going to wake up anyway
             os.write(self._alarm, b"\0")
 
-    # -- what is shown -----------------------------------------------------------------------------------------
+    # -- status -------------------------------------------------------------------------------------------------
 
     def _shown(self, line: Dialler, now: float) -> dict[str, Any]:
         state, text = self._state(line, now)
-        told = line.pppd.told if line.pppd is not None else None
-        up = told if state == "up" else None
+        progress = line.pppd.told if line.pppd is not None else None
+        up = progress if state == "up" else None
         return {
-            "name": line.connection.name, "port": line.connection.port, "state": state, "text": text,
-            "fault": line.fault, "since_s": round(now - line.since, 1), "attempts": line.attempts,
-            "address": up.address if up else "", "router": up.router if up else "",
+            "name": line.connection.name,
+            "port": line.connection.port,
+            "state": state,
+            "text": text,
+            "fault": line.fault,
+            "since_s": round(now - line.since, 1),
+            "attempts": line.attempts,
+            "address": up.address if up else "",
+            "router": up.router if up else "",
             "interface": up.interface if up else "",
-            "session": told.session if told else 0, "concentrator_mac": told.concentrator_mac if told else "",
-            "mac": told.own_mac if told else "",
+            "session": progress.session if progress else 0,
+            "concentrator_mac": progress.concentrator_mac if progress else "",
+            "mac": progress.own_mac if progress else "",
         }
 
     def _alarms(self, line: Dialler, now: float) -> Iterator[Alarm]:

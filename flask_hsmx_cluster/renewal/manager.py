@@ -1,7 +1,7 @@
 """Both gateways' certificates and the rolling renewal, in the agent.
 
-Each looks at its own HTTPS port and tells the other one what it saw, with the renewal that is under way: the newer of
-two is kept on both. So neither has to be there all the time.
+Each gateway probes its own HTTPS port and sends the peer the result and its renewal. Both keep the newer renewal, so
+either may be down for a while.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from ..errors import ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import PROTOCOL_LEAST
+from ..settings.values import Json
 from ..version import PROTOCOL, __version__
 from . import guide as guides
 from .certificate import Certificate
@@ -31,10 +32,9 @@ TITLES: dict[Kind, str] = {
     "firmware": "The firmware upgrade",
     "extension": "The upgrade of the cluster software",
 }
-#: Alarms of the data, by the beginning of their keys, that speak of tables: they are shown beside an upgrade.
+#: Key prefixes of replication alarms about tables. They are shown during an upgrade.
 _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "table_", "column_")
 _REMEDY = "Renew it, the passive gateway's first: the page Certificates and upgrades guides through it."
-Json = dict[str, Any]
 JOB = "certificates"
 #: The job's period: while a renewal is under way, while something is not seen, and else, s.
 UNDER_WAY_EVERY_S, UNSEEN_EVERY_S, EVERY_S = 5.0, 15.0, 3600.0
@@ -46,13 +46,10 @@ ASK_TIMEOUT_S, ASK_LOOK_TIMEOUT_S = 3.0, 10.0
 UNSEEN_ALARM_S = 120.0
 
 
-# What is shown of certificates and renewals: the verb ``renewal``, and alarms. Pure.
-
-
 def of_data(alarms: Iterable[Alarm]) -> Iterator[Finding]:
-    """Yield which alarms of the shared database speak against a fail-over during an upgrade.
+    """Yield the replication alarms that argue against a failover during an upgrade.
 
-    That only one of the two shares a table is what an upgrade may bring, and ends with it: the others go on.
+    Differing scopes do not block: an upgrade may cause them and ends them, and the common tables keep replicating.
     """
     for alarm in alarms:
         key = alarm.key.removeprefix("peer_")
@@ -94,12 +91,12 @@ def status(
     :param found: how far it is; None: none is under way.
     :param ages: by node id since when the facts are as they are, boot time, s.
     """
-    names = {one.node_id: one.name for one in facts.values()} | {
-        one.node_id: one.name for one in (guide.before if guide else ())
+    names = {gateway.node_id: gateway.name for gateway in facts.values()} | {
+        gateway.node_id: gateway.name for gateway in (guide.before if guide else ())
     }
-    begun = {one.node_id: one for one in guide.before} if guide and found else {}
-    listed = [*dict.fromkeys([*([one.node_id for one in guide.before] if guide and found else []), *facts])]
-    findings = [one.as_dict() for one in checks]
+    begun = {gateway.node_id: gateway for gateway in guide.before} if guide and found else {}
+    listed = [*dict.fromkeys([*([gateway.node_id for gateway in guide.before] if guide and found else []), *facts])]
+    findings = [finding.as_dict() for finding in checks]
     return {
         "kind": guide.kind if guide and found else None,
         "began_at": guide.began_at if guide and found else "",
@@ -111,7 +108,9 @@ def status(
             {"key": step.key, "node": step.node_id, "name": names[step.node_id], "state": step.state, "note": step.note}
             for step in (found.steps if found else ())
         ],
-        "may_fail_over": found is not None and found.fails_over_now and not any(one["blocking"] for one in findings),
+        "may_fail_over": found is not None
+        and found.fails_over_now
+        and not any(finding["blocking"] for finding in findings),
         "checks": findings,
         "gateways": [
             {
@@ -128,8 +127,8 @@ def status(
     }
 
 
-def _before(one: Any) -> Json:
-    return {key: getattr(one, key) for key in ("fingerprint", "not_after", "firmware", "version")}
+def _before(before: Any) -> Json:
+    return {key: getattr(before, key) for key in ("fingerprint", "not_after", "firmware", "version")}
 
 
 def _now(facts: GatewayFacts | None, since: float | None, now: float) -> Json:
@@ -152,7 +151,7 @@ def _now(facts: GatewayFacts | None, since: float | None, now: float) -> Json:
 
 
 class RenewalManager(Manager):
-    """Looks, tells, remembers.
+    """Probes the certificate, exchanges facts with the peer, and stores the renewal.
 
     :param data_alarms: the alarms of the shared database.
     :param soon: has the job run now.
@@ -171,7 +170,7 @@ class RenewalManager(Manager):
         self._certificate: Certificate | None = None
         self._problem = ""
         self._looked_at = self._unseen_since = float("-inf")
-        self._told: tuple[GatewayFacts, float] | None = None
+        self._peer_report: tuple[GatewayFacts, float] | None = None
         exchange.handle("renewal", self._on_renewal)
 
     def periodic_jobs(self) -> Periodic:
@@ -181,14 +180,14 @@ class RenewalManager(Manager):
         if self.under_way() is not None:
             return UNDER_WAY_EVERY_S
         unseen = bool(self._cluster.config.https) and self._certificate is None
-        return UNSEEN_EVERY_S if unseen or (self._peer() is not None and self._told is None) else EVERY_S
+        return UNSEEN_EVERY_S if unseen or (self._peer() is not None and self._peer_report is None) else EVERY_S
 
     def run(self) -> str:
-        """Look if it is time, and tell the other gateway."""
+        """Probe the certificate if that is due, and exchange facts with the peer."""
         if boot_time_s() - self._looked_at >= LOOK_EVERY_S or self._certificate is None:
             self._look()
         if self._peer() is None:
-            self._told = None
+            self._peer_report = None
         else:
             try:
                 self._ask()
@@ -201,7 +200,7 @@ class RenewalManager(Manager):
             return "no HTTPS port is stated"
         return f"sees {self._certificate.fingerprint[:16]}" if self._certificate else self._problem
 
-    # -- what is seen -----------------------------------------------------------------------------------------
+    # -- probing ------------------------------------------------------------------------------------------------
 
     def _look(self) -> None:
         where = self._cluster.config.https
@@ -222,7 +221,7 @@ class RenewalManager(Manager):
             )
 
     def own(self) -> GatewayFacts:
-        """Return what this gateway is now."""
+        """Return this gateway's present facts."""
         config, heads = self._cluster.config, self._cluster.heads()
         return GatewayFacts(
             self._cluster.node_id, config.node_name, self._boot, bool(config.https), self._certificate, self._problem,
@@ -230,7 +229,7 @@ class RenewalManager(Manager):
             max(PROTOCOL_LEAST, heads.applied.settings.protocol if heads else 0),
         )  # fmt: skip
 
-    # -- between the two --------------------------------------------------------------------------------------
+    # -- the peer -----------------------------------------------------------------------------------------------
 
     def _peer(self) -> str | None:
         heads = self._cluster.heads()
@@ -238,16 +237,16 @@ class RenewalManager(Manager):
         return peer.node_id if peer else None
 
     def _ask(self, looks: bool = False) -> GatewayFacts:
-        """Tell the other gateway what this one is, and return what that one is.
+        """Send this gateway's facts and return the peer's.
 
-        :param looks: it looks at its port first.
+        :param looks: the peer probes its port first.
         """
         guide = self._guide()
-        told = self._exchange.ask(
+        reply = self._exchange.ask(
             "renewal", ASK_LOOK_TIMEOUT_S if looks else ASK_TIMEOUT_S, look=looks, facts=self.own().as_dict(),
             guide=guide and guide.as_dict(),
         )  # fmt: skip
-        return self._take(told)
+        return self._take(reply)
 
     def _on_renewal(self, _sender: str, arguments: Json) -> Json:
         self._take(arguments)
@@ -256,17 +255,17 @@ class RenewalManager(Manager):
         guide = self._guide()
         return {"facts": self.own().as_dict(), "guide": guide and guide.as_dict()}
 
-    def _take(self, told: Json) -> GatewayFacts:
-        """Take what the other gateway tells."""
+    def _take(self, report: Json) -> GatewayFacts:
+        """Validate and store the peer's report."""
         try:
-            facts = GatewayFacts.from_dict(told["facts"])
-            guide = None if told["guide"] is None else Guide.from_dict(told["guide"])
+            facts = GatewayFacts.from_dict(report["facts"])
+            guide = None if report["guide"] is None else Guide.from_dict(report["guide"])
         except (KeyError, ValueError):
             raise RequestRefused("What the other gateway tells of its certificate and version cannot be read.",
                                  "Are both gateways up to date?") from None  # fmt: skip
         if facts.node_id != self._peer():
             raise RequestRefused("Another gateway than the one of the settings tells its certificate.")
-        self._told = facts, boot_time_s()
+        self._peer_report = facts, boot_time_s()
         if guide is not None:
             with self._guiding:
                 if self._is_ours(guide) and guide.is_newer_than(self._guide()):
@@ -274,7 +273,7 @@ class RenewalManager(Manager):
         return facts
 
     def _is_ours(self, guide: Guide) -> bool:
-        return {one.node_id for one in guide.before} == {self._cluster.node_id, self._peer()}
+        return {gateway.node_id for gateway in guide.before} == {self._cluster.node_id, self._peer()}
 
     def _guide(self) -> Guide | None:
         """Return the renewal begun last by these two gateways."""
@@ -311,8 +310,8 @@ class RenewalManager(Manager):
             if self.under_way() is not None:
                 raise RequestRefused("A renewal is under way already.", "Go on with it, or end it first.")
         self._look()
-        told, own = self._ask(looks=True), self.own()
-        if kind == "certificate" and (unstated := [one.name for one in (own, told) if not one.https]):
+        theirs, own = self._ask(looks=True), self.own()
+        if kind == "certificate" and (unstated := [gateway.name for gateway in (own, theirs) if not gateway.https]):
             raise RequestRefused(
                 f"Which certificate {' and '.join(unstated)} shows is not known: the HTTPS port is not stated there.",
                 "Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents.",
@@ -320,7 +319,7 @@ class RenewalManager(Manager):
         active = self._active()
         if active is None:
             raise RequestRefused("No gateway is active at present.", "See the page Network / Cluster settings.")
-        first, second = (told, own) if active == own.node_id else (own, told)
+        first, second = (theirs, own) if active == own.node_id else (own, theirs)
         with self._guiding:
             if self.under_way() is not None:
                 raise RequestRefused("A renewal was begun on the other gateway at this moment.", "Go on with that one.")
@@ -340,7 +339,7 @@ class RenewalManager(Manager):
         return self._agreed()
 
     def _agreed(self) -> Json:
-        """Tell the other gateway at once; if it cannot be told, the job does as soon as it can."""
+        """Inform the peer now. After a failure the job tries again."""
         try:
             self._ask()
         except ClusterError:
@@ -350,12 +349,12 @@ class RenewalManager(Manager):
     # -- fail-over --------------------------------------------------------------------------------------------
 
     def demand_safe(self) -> None:
-        """Raise unless the other gateway may become active on request: while a renewal is under way it must be fit.
+        """Refuse a requested failover during a renewal unless the peer passes the checks.
 
-        It looks at its port now; what cannot be found out counts as unfit. A fail-over that nobody asked for is none
-        of this: guests without a gateway are worse off than guests with an old certificate.
+        The peer probes its port now; an unknown result fails. Automatic failovers are not checked: an old certificate
+        is better than no gateway.
 
-        :raises RequestRefused: it is not fit.
+        :raises RequestRefused: a check fails.
         """
         guide = self.under_way()
         if guide is None:
@@ -364,7 +363,7 @@ class RenewalManager(Manager):
             target: GatewayFacts | None = self._ask(looks=True)
         except ClusterError:
             target = None
-        refused = next((one for one in self._checks(guide, target, self.own()) if one.blocking), None)
+        refused = next((finding for finding in self._checks(guide, target, self.own()) if finding.blocking), None)
         if refused is not None:
             raise RequestRefused(
                 f"{TITLES[guide.kind]} is under way: {refused.text} Nothing was changed.",
@@ -375,7 +374,7 @@ class RenewalManager(Manager):
         found = list(guides.checks(guide.kind, target, other, guide.before, time.time()))
         return found if guide.kind == "certificate" else [*found, *of_data(self._data_alarms())]
 
-    # -- what is shown ----------------------------------------------------------------------------------------
+    # -- status -------------------------------------------------------------------------------------------------
 
     def _active(self) -> str | None:
         seen = self._cluster.hot.snapshot()
@@ -385,7 +384,7 @@ class RenewalManager(Manager):
 
     def _facts(self) -> dict[str, GatewayFacts]:
         own = self.own()
-        return {own.node_id: own, **({self._told[0].node_id: self._told[0]} if self._told else {})}
+        return {own.node_id: own, **({self._peer_report[0].node_id: self._peer_report[0]} if self._peer_report else {})}
 
     def status(self) -> Json:
         """Return both gateways side by side, and how far a renewal is."""
@@ -394,15 +393,15 @@ class RenewalManager(Manager):
         checks: list[Finding] = []
         if guide is not None and not guide.ended_at:
             found = progress(guide, facts, active, now)
-            passive = next((one.node_id for one in guide.before if one.node_id != active), "")
+            passive = next((gateway.node_id for gateway in guide.before if gateway.node_id != active), "")
             if active in facts and found.fails_over_now:
                 checks = self._checks(guide, facts.get(passive), facts[active])
         ages = {self._cluster.node_id: self._looked_at}
-        if self._told is not None:
-            ages[self._told[0].node_id] = self._told[1]
+        if self._peer_report is not None:
+            ages[self._peer_report[0].node_id] = self._peer_report[1]
         return status(guide, found, checks, facts, ages, active, self._cluster.node_id, now)
 
     def alarms(self) -> list[Alarm]:
         since_s = boot_time_s() - self._unseen_since
         unseen = self._problem if self._problem and since_s >= UNSEEN_ALARM_S else ""
-        return list(alarms(self.own(), self._told[0] if self._told else None, unseen, time.time()))
+        return list(alarms(self.own(), self._peer_report[0] if self._peer_report else None, unseen, time.time()))

@@ -1,4 +1,4 @@
-"""What becomes of the data's checks: alarms, each told once, and the job that has the checks carried out."""
+"""Runs the database checks and derives the replication alarms."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ PROBLEM_ALARM_S = 5.0
 GONE_S = 3.0
 #: ... and one that has had no error for this long is well again, s.
 CALM_S = 3.0
-#: While a worker stands, it is looked into this often, s.
+#: How often the cause of a stalled apply worker is checked, s.
 WHY_EVERY_S = 3.0
 
 
 class ApplyWatch:
-    """Tells from what is seen each second whether changes are applied: errors that rise again and again, or no worker.
+    """Detects a stalled apply worker: its error count keeps rising, or it is gone.
 
     One error alone is a lost connection.
     """
@@ -94,16 +94,16 @@ class DataChecks:
         self._shown: dict[str, Any] = {}
         self._trouble: _Trouble | None = None
         self._differ: Alarm | None = None
-        self._told: list[Alarm] = []
+        self._peer_alarms: list[Alarm] = []
         self.registry = AlarmRegistry(cluster.store.record)
         self._problem_since: float | None = None
         self._asked_why = float("-inf")
-        self.last_told: list[dict[str, Any]] = []  #: which of our alarms the other gateway was told last
+        self.last_sent: list[dict[str, Any]] = []  #: the alarms last sent to the peer
 
-    # -- what is seen -----------------------------------------------------------------------------------------
+    # -- input --------------------------------------------------------------------------------------------------
 
     def run(self, role: str) -> dict[str, Any]:
-        """Have the database looked at, and return what was found.
+        """Run the checks and return their result.
 
         :raises ClusterError: the replicator does not answer.
         """
@@ -117,15 +117,13 @@ class DataChecks:
         raise RequestRefused("The checks of the database take too long.", "They are tried again by themselves.")
 
     def seen(self, shown: dict[str, Any], role: str, peer_active: bool) -> None:
-        """Take note of what was seen just now, every second; a worker that has stopped is looked into at once, and
-        again as long as it stands: the reason may be another one by then.
-        """
+        """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
         now = boot_time_s()
         self._shown = shown
         following = shown["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
-            self._trouble = None  # what kept it from following is a passive gateway's matter
+            self._trouble = None  # only a passive gateway follows
         elif following.get("error") and not under_way:
             since = self._trouble.since if self._trouble else now
             self._trouble = _Trouble(following["error"], following.get("remedy", ""), since)
@@ -137,33 +135,33 @@ class DataChecks:
             self._asked_why = now
             self._link.ask("check", passive=True)
 
-    def peer_told(self, facts: Mapping[str, Any]) -> None:
-        """Take note of what the other gateway tells of its declarations and of its troubles."""
+    def take_peer_facts(self, facts: Mapping[str, Any]) -> None:
+        """Process the peer's scope and alarms."""
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
         self._differ = None if found is None else Alarm(
             "scopes_differ", "critical", found.text, f"{self._older()} Restart its agent then. "
             "`flask cluster coverage` shows what is declared. Tables that both share go on.")
-        self.peer_troubled(facts["alarms"])
+        self.take_peer_alarms(facts["alarms"])
 
-    def peer_troubled(self, alarms: Iterable[Mapping[str, Any]]) -> None:
+    def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
         """Take note of the other gateway's alarms."""
         _own, peer = self._names()
-        self._told = [
-            Alarm(f"peer_{one['key']}", one["severity"], f"{peer} tells: {one['text']}", one["remedy"])
-            for one in alarms
+        self._peer_alarms = [
+            Alarm(f"peer_{alarm['key']}", alarm["severity"], f"{peer} tells: {alarm['text']}", alarm["remedy"])
+            for alarm in alarms
         ]
 
     def peer_silent(self, gone: bool = False) -> None:
-        """The other gateway cannot be asked: what troubled it may be over. What it declares stays what it is.
+        """Drop the alarms of an unreachable peer, which may be over. Its scope stays valid.
 
         :param gone: it has left the cluster.
         """
-        self._told = []
+        self._peer_alarms = []
         if gone:
             self._differ = None
 
-    # -- what is shown ----------------------------------------------------------------------------------------
+    # -- alarms -------------------------------------------------------------------------------------------------
 
     def update(self, problem: tuple[str, str] | None) -> None:
         """Bring the alarms up to date, and record what has changed.
@@ -177,7 +175,7 @@ class DataChecks:
         self.registry.update(self._present(lasting), now)
 
     def own_alarms(self) -> list[dict[str, Any]]:
-        """Return what the other gateway's page shows, too: what it does not know by itself."""
+        """Return the alarms to send to the peer: those that it cannot detect itself."""
         return [alarm.as_dict() for alarm in self.registry.raised()
                 if not alarm.key.startswith("peer_") and alarm.key != "scopes_differ"][:8]  # fmt: skip
 
@@ -194,7 +192,7 @@ class DataChecks:
             return
         role = self._cluster.role()
         findings = self._shown.get("checks", {}).get("findings", [])
-        findings = [one for one in findings if role == "passive" or not one["key"].startswith("schema_")]
+        findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
             yield Alarm(
                 "not_following", "critical", f"{own} does not follow {peer}: {self._trouble.error}",
@@ -204,7 +202,7 @@ class DataChecks:
         yield from _by_key(findings, own)
         if self._differ is not None:
             yield self._differ
-        yield from self._told
+        yield from self._peer_alarms
 
     def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
         """Say why nothing is applied: PostgreSQL's own words, and the difference that explains them."""
@@ -213,8 +211,8 @@ class DataChecks:
                 "apply_stopped", "critical", f"{own} gets no changes from {peer}: no worker of PostgreSQL follows it.",
                 f"See whether PostgreSQL runs on {peer}, then the cables of the links; {peer} keeps the changes.")
         words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
-        because = [one for one in findings if one["key"].startswith("schema_")]
-        because.sort(key=lambda one: not one["blocking"])
+        because = [finding for finding in findings if finding["key"].startswith("schema_")]
+        because.sort(key=lambda finding: not finding["blocking"])
         reason = f" {because[0]['text']}" if because else ""
         logged = f" PostgreSQL says: {words}." if words else ""
         return Alarm(
@@ -243,11 +241,11 @@ class DataChecks:
 def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
     kinds: dict[str, list[dict[str, Any]]] = {}
-    for one in findings:
-        kinds.setdefault(one["key"], []).append(one)
+    for finding in findings:
+        kinds.setdefault(finding["key"], []).append(finding)
     for key, same in kinds.items():
         more = f" And {len(same) - 1} more of this kind." if len(same) > 1 else ""
-        severity = "critical" if any(one["blocking"] for one in same) else "warning"
+        severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
         text = same[0]["text"] if own in same[0]["text"] else f"{own}: {same[0]['text']}"
         yield Alarm(key, severity, text + more, same[0]["remedy"])
 

@@ -1,4 +1,4 @@
-"""What has happened to the data between two looks at it, as events for people."""
+"""Derives events from two successive reports of the replicator."""
 
 from __future__ import annotations
 
@@ -14,8 +14,6 @@ TABLES_NAMED = 20
 
 @dataclass(frozen=True)
 class DataEvent:
-    """An event."""
-
     kind: str
     severity: Severity
     text: str
@@ -23,10 +21,10 @@ class DataEvent:
 
 
 def news(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEvent]:
-    """Return what is new.
+    """Return the events between two reports.
 
-    :param before: what the replicator's verb ``look`` said last; ``now``: what it says at present.
-    :param peer: name of the other gateway.
+    :param before: the previous reply to ``look``; ``now``: the present one.
+    :param peer: the peer's name.
     """
     return [
         *_following(before["following"], now["following"], peer),
@@ -51,7 +49,7 @@ def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterat
 
 
 def _copy(following: dict[str, Any]) -> str:
-    """Return how a first copy stands: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a number of rows."""
+    """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
     if not (following.get("copying") or following.get("total")):
         return "none"
     if following["under_way"]:
@@ -67,7 +65,7 @@ def _figures(rejoined: dict[str, Any]) -> Iterator[str]:
 
 def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
-    # There are more, too, when discarded ones are taken back.
+    # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
         count = "1 change" if more == 1 else f"{more:,} changes"
         yield DataEvent("quarantined", "warning", f"{count} that {peer} never had went to quarantine on this gateway",
@@ -81,11 +79,11 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
     if result is None:
         yield DataEvent("verify_failed", "warning", "The data of both gateways could not be compared", (now["error"],))
     elif result["equal"]:
-        count = sum(one["rows"] for one in result["tables"])
+        count = sum(table["rows"] for table in result["tables"])
         yield DataEvent("verified", "info", f"This gateway has the same data as {peer}",
                    (f"{count:,} rows in {len(result['tables'])} tables, {result['seconds']:.1f} s",))  # fmt: skip
     else:
-        differing = [one for one in result["tables"] if not one["equal"]]
+        differing = [table for table in result["tables"] if not table["equal"]]
         yield DataEvent("verify_differs", "critical", f"This gateway's data differs from {peer}'s",
                    tuple(_differences(differing)))
 

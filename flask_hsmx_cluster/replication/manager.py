@@ -30,8 +30,8 @@ from .table_schema import Layout
 
 #: A link must have worked this long before the data goes back to it, s.
 SOUND_AFTER_S = 10.0
-#: The other gateway's former addresses are let in this long after it has others, s: its database follows in its own
-#: time, and a session that is cut off is begun anew only 5 s later.
+#: How long the peer's former addresses stay admitted, s. Its database switches later, and a session that is cut off
+#: reconnects only after 5 s.
 FORMER_S = 30.0
 log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
@@ -41,14 +41,14 @@ SET_UP_EVERY_S = 2.0
 NOTICE_EVERY_S = 5.0
 TEND_EVERY_S = 1.0
 FOLLOW_EVERY_S = 1.0
-#: Whoever has just joined is told after this time at the latest whether the data follows, s.
+#: How long a join waits for replication to begin, s.
 FIRST_STEPS_S = 15.0
 FIRST_STEPS_EVERY_S = 0.5
 CHECK_EVERY_S = 60.0
 COMPARE_EVERY_S = 1.0
-#: The other gateway is asked for its facts this often, s; alarms are told to it at once.
+#: How often the peer's facts are requested, s. Alarms are sent at once.
 FACTS_EVERY_S = 10.0
-#: How long its first answer is waited for, s. Its web app may be busy with guests: whoever asked in vain waits longer.
+#: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
 ASK_S, ASK_AGAIN_S = 3.0, 15.0
 #: A hand-over refuses writes only after the other gateway has confirmed one within this time, s.
 REHEARSED_S = 0.1
@@ -58,9 +58,6 @@ REHEARSE_EVERY_S = 0.1
 LINK_EVERY_S = 0.5
 
 
-# Over which link the data goes: the first one over which heartbeats come, and back when the better one is sound.
-
-
 def link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's addresses on the links that carry data, sync first."""
     links = [link for kind in ("sync", "backup") for link in settings.links if link.kind == kind]
@@ -68,7 +65,7 @@ def link_addresses(settings: Settings, node_id: str) -> list[str]:
 
 
 class DataLinks:
-    """Remembers which links were down lately."""
+    """Chooses the best link that carries heartbeats, and returns to a better link once it is stable."""
 
     def __init__(self) -> None:
         self._down_at: dict[str, float] = {}
@@ -86,7 +83,7 @@ class DataLinks:
         if peer != self._peer:
             self._peer, self._had_at = peer, {}
         self._had_at |= dict.fromkeys((*addresses, *there), now)
-        return [one for one, at in self._had_at.items() if one not in addresses and now - at < FORMER_S]
+        return [address for address, at in self._had_at.items() if address not in addresses and now - at < FORMER_S]
 
     def order(self, addresses: Sequence[str], states: Mapping[str, str], now: float) -> list[str]:
         """Return the other gateway's addresses in the order in which its database is to be reached.
@@ -98,9 +95,13 @@ class DataLinks:
         for address, state in states.items():
             if state == "down":
                 self._down_at[address] = now
-        down = [one for one in addresses if now - self._down_at.get(one, float("-inf")) < SOUND_AFTER_S]
+        down = [address for address in addresses if now - self._down_at.get(address, float("-inf")) < SOUND_AFTER_S]
         # If all are down, none is better than another.
-        return [*(one for one in addresses if one not in down), *down] if len(down) < len(addresses) else [*addresses]
+        return (
+            [*(address for address in addresses if address not in down), *down]
+            if len(down) < len(addresses)
+            else [*addresses]
+        )
 
 
 def database_is_prepared(state_dir: str) -> bool:
@@ -130,8 +131,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._when_shared: Callable[[], None] = lambda: None
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._creating = False
-        self._parted = ""  # the verb by which the database has been told that this gateway is in no cluster
-        self._untold = False  # the heartbeat loop does not know yet that the database is shared
+        self._parted = ""  # the verb sent to the replicator since this gateway is outside of a cluster
+        self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinks()
         self._strange = Trouble(log, "The other gateway's database is known")
         self._patience_s = ASK_S
@@ -170,7 +171,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Look whether the database has been prepared meanwhile, and return whether it is shared."""
         if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
             log.info("The database has been prepared: from now on it is shared")
-            self._worker.shared = self._untold = True
+            self._worker.shared = self._reapply_due = True
             self._when_shared()
         return self._worker.shared
 
@@ -184,9 +185,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return "the database is not prepared, and so not shared"
         with self._setting_up():
             result = self._set_up()
-        if self._untold:
+        if self._reapply_due:
             self._cluster.reapply()  # from now on a term grants the right to write
-            self._untold = False
+            self._reapply_due = False
         return result
 
     def _set_up(self) -> str:
@@ -196,7 +197,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if heads is None:
             if self._creating:
                 return "a cluster is being created"
-            # Who stays out, perhaps only until his network cards are there, has not left: all of it is needed again.
+            # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
             verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
             if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
                 self._worker.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
@@ -210,11 +211,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._parted = ""
             self._configure(wanted, 60.0, keep_lease=keep)
             self._worker.ask("check", passive=self._cluster.role() == "passive")
-        self._renew(self._shown.get("checks", {}))  # a worker that stands does not wait for the next minute
+        self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
         return "in force"
 
     def _renew(self, checked: Mapping[str, Any]) -> None:
-        """Make publications and guards anew, once, if a check has found that a migration needs it."""
+        """Recreate publications and write fences, once, if a check finds that a migration requires it."""
         if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
             self._renewed = checked["number"]
             self._configure(self._in_force, 60.0, keep_lease=True)
@@ -246,7 +247,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "name": self._cluster.config.node_name,
             "peer": peer,
             "declared": self._scope.to_json(),
-            "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after going back
+            "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after a downgrade
             "synchronous": self._cluster.config.synchronous,
             "listen": listen,
         }
@@ -295,7 +296,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return hmac.digest(key.secret, b"postgresql " + server.encode(), hashlib.sha256).hex()
 
     def tend(self) -> str:
-        """Do what the role demands every second, and look."""
+        """Run the replicator's periodic work for the role, and fetch its report."""
         if self._in_force is None:
             self.update_alarms()
             return self._problem.message if self._problem else "not set up yet"
@@ -309,7 +310,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._shown = self._worker.ask("look")
             self._checks.seen(self._shown, role, peer is not None and peer["role"] == "active")
             self._unseen = None
-        except ClusterError as error:  # what was seen last is no longer true
+        except ClusterError as error:  # the last report is outdated
             self._unseen = error
             raise
         finally:
@@ -353,7 +354,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             blocking=False)]
 
     def check(self) -> str:
-        """Have the database looked at again: what a migration, an operator or a full disk may have done."""
+        """Check the database for effects of a migration, an operator or a full disk."""
         if self._in_force is None:
             return "not set up yet"
         found = self._checks.run(self._cluster.role())
@@ -372,20 +373,20 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         paths = self._cluster.hot.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
-        addresses = sorted(peer["addresses"], key=lambda one: one in avoided)
-        order = self._links.order(addresses, {one: states.get(one, "") for one in addresses}, boot_time_s())
+        addresses = sorted(peer["addresses"], key=lambda address: address in avoided)
+        order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
             self._worker.ask("reach", addresses=order)
         return f"by {order[0]}"
 
     def compare(self) -> str:
-        """Tell the other gateway what troubles this one, and ask what it shares: it may be upgraded, or a new one."""
+        """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
         if self._in_force is None or self._in_force["peer"] is None:
             self._checks.peer_silent(gone=True)
             return "no other gateway"
         try:
-            if (alarms := self._checks.own_alarms()) != self._checks.last_told:
-                self._checks.last_told = alarms
+            if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
+                self._checks.last_sent = alarms
                 self._exchange.ask("data_alarms", 3.0, alarms=alarms)
             if (now := boot_time_s()) - self._facts_at < FACTS_EVERY_S:
                 return "compared"
@@ -394,7 +395,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         except PeerUnavailable as error:
             self._checks.peer_silent()
             return f"not yet: {error.message}"
-        self._checks.peer_told(facts)
+        self._checks.take_peer_facts(facts)
         with self._lock:
             if self._peer_facts is not None:
                 self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
@@ -408,9 +409,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
     def survey(self, settings: Settings) -> DatabaseFacts | None:
-        """Return what this gateway's database is; None if it is not shared. A failure is one of its findings.
+        """Return the database's facts; None if it is not shared. A failure becomes a finding.
 
-        :param settings: which tell over what addresses it shall be reached.
+        :param settings: they give the addresses on which it must listen.
         """
         if not self.notice():
             return None
@@ -424,8 +425,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return what keeps this gateway's database from being shared."""
-        side = preflight.GatewayData(self._cluster.config.node_name, self.survey(settings))
-        return list(preflight.check_own(side))
+        gateway = preflight.GatewayData(self._cluster.config.node_name, self.survey(settings))
+        return list(preflight.check_own(gateway))
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
         """Return how some shared tables look here, by name.
@@ -435,9 +436,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return preflight.layouts_from(self._ask_unformed("layouts", names=list(names))["layouts"])
 
     def renew_secrets(self) -> None:
-        """Give this gateway's database a certificate and a password of its own, before it joins another one.
-
-        Those that it has may be of a firmware image, and so known to whoever has that.
+        """Give the database a new certificate and password before joining: a firmware image's are not secret.
 
         :raises ClusterError: the database does not answer.
         """
@@ -451,7 +450,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._worker.ask("renew_secrets", dsn=self._credentials().dsn, path=str(path))
 
     def _ask_unformed(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Ask what needs no set-up."""
+        """Send a request that needs no configuration."""
         with self._lock:
             self._ensure_running()
             return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
@@ -487,10 +486,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "No write was refused. See whether its database follows, and repeat when it is less busy.",
         )
 
-    # -- what is told -----------------------------------------------------------------------------------------
+    # -- status and the peer's requests -------------------------------------------------------------------------
 
     def seen(self) -> dict[str, Any]:
-        """Return what was seen last of the database; empty as long as nothing was."""
+        """Return the replicator's last report; empty before the first."""
         return self._shown
 
     def status(self) -> dict[str, Any]:
@@ -498,7 +497,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return {**self._shown, "set_up": self._in_force is not None, **problem_status(self._problem or self._unseen)}
 
     def directory(self) -> str:
-        """Return the directory of the database's files, as it was told last; "" if it never was."""
+        """Return PostgreSQL's data directory; "" if it is not known yet."""
         return str(self._shown.get("directory", ""))
 
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
@@ -528,10 +527,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def _on_alarms(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         try:
-            alarms = [peer_replies.alarm(one) for one in arguments["alarms"][:8]]
+            alarms = [peer_replies.alarm(alarm) for alarm in arguments["alarms"][:8]]
         except (KeyError, TypeError):
             raise RequestRefused("The alarms cannot be read.", "Are both gateways up to date?") from None
-        self._checks.peer_troubled(alarms)
+        self._checks.take_peer_alarms(alarms)
         return {}
 
     def _fork(self) -> dict[str, Any]:

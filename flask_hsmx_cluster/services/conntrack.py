@@ -1,9 +1,8 @@
 """Connection tracking follows the role, so that guests' connections survive a failover.
 
-conntrackd (Debian's) runs on both gateways; the active one's tells the other's of every connection. On becoming
-active the connections are committed to this kernel. The addresses do not wait for that, which takes 5 ms and another
-9 for a thousand connections: meanwhile packets of connections that are not known yet are held back (see
-:func:`.conntrackd_config.packet_rules`).
+conntrackd runs on both gateways, and the active one replicates every connection. A takeover commits them to the kernel,
+which takes 5 ms plus 9 ms per thousand connections. The addresses do not wait for the commit. Until it ends, packets of
+unknown connections are held back (see :func:`.conntrackd_config.packet_rules`).
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ from .conntrackd_config import (
 )
 from .conntrackd_config import packet_rules as rules
 
-#: A link is silent after so many looks without a packet. One is too few: a probe may come just before and just after.
+#: Polls without a packet until a link counts as silent. One is too few: probes may arrive just before and after it.
 _SILENT_LOOKS = 2
 log = logging.getLogger(__name__)
 #: How long a command to conntrackd may take, and a commit, s.
@@ -51,9 +50,9 @@ _HELD_MOST_S, _COMMIT_WAITED_S = 2.0, 0.5
 _LOOK_EVERY_S = 5.0
 #: How long conntrackd may take to start, s.
 _READY_S = 10.0
-#: Waits between two starts, s: doubled each time, and short again after it ran well for so long.
+#: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
 _FIRST_WAIT_S, _LONGEST_WAIT_S, _RAN_WELL_S = 1.0, 60.0, 60.0
-#: What fails to start is an alarm when the wait has become longer than this, s.
+#: Failed starts raise an alarm once the back-off exceeds this, s.
 _ALARM_AFTER_S = 4.0
 _MAXIMUM = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
@@ -61,13 +60,12 @@ _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 _HEAD = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
-# What arrives from the other gateway's conntrackd, on each link.
-# conntrackd sends a message every second, also in an idle network, but only on the link that it uses. Its other links
-# get a *probe*: an empty datagram, which the conntrackd there counts as a packet without bytes and otherwise ignores.
-
-
 class Reception:
-    """Compares conntrackd's counters from look to look. It counts looks, not seconds: a pause here is no silence."""
+    """Tracks traffic from the peer's conntrackd. It counts polls, not seconds, so a local stall is not silence.
+
+    conntrackd sends a message every second, but only on the link in use. The other links get a *probe*: an empty
+    datagram, which the peer's conntrackd counts as a packet and otherwise ignores.
+    """
 
     def __init__(self) -> None:
         self._before: Mapping[str, Received] = {}
@@ -81,10 +79,10 @@ class Reception:
     def looked(self, now: Mapping[str, Received]) -> None:
         """Take the counters, by port."""
         self._without_message += bool(now)
-        for port, one in now.items():
+        for port, counters in now.items():
             before = self._before.get(port, Received())
-            self._without_packet[port] = 0 if one.packets != before.packets else self._without_packet[port] + 1
-            if one.size != before.size:
+            self._without_packet[port] = 0 if counters.packets != before.packets else self._without_packet[port] + 1
+            if counters.size != before.size:
                 self._without_message = 0
         self._before = now
 
@@ -101,7 +99,9 @@ class Reception:
         """Return the port to change to: no messages arrive, and a probe has just come there."""
         if self._without_message < _SILENT_LOOKS:
             return None
-        return next((port for port, one in self._before.items() if not (one.used or self._without_packet[port])), None)
+        return next(
+            (port for port, counters in self._before.items() if not (counters.used or self._without_packet[port])), None
+        )
 
 
 def probe(links: Sequence[ConntrackLink]) -> None:
@@ -114,9 +114,9 @@ def probe(links: Sequence[ConntrackLink]) -> None:
 
 
 class ConnectionTracking:
-    """The participant. Its set-up is described at :class:`.conntrackd_config.ConntrackConfig`; empty: switched off.
+    """The participant. An empty configuration switches it off.
 
-    Where conntrackd does not run nothing is held back: what the kernel makes of a packet is better than nothing.
+    No packets are held back while conntrackd is down: the kernel's guess is better than a drop.
     """
 
     name = "conntrack"
@@ -125,10 +125,10 @@ class ConnectionTracking:
         self._setup: ConntrackConfig | None = None
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
-        self._ready = self._active = self._silenced = self._untold = self._hung = self._no_events = False
+        self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
         self._reception, self._first_port = Reception(), ""
         self._problem: ClusterError | None = None
-        self._trouble = Trouble(log, "conntrackd runs again")  # the alarm tells people
+        self._trouble = Trouble(log, "conntrackd runs again")  # operators get an alarm
         self._holding = Trouble(log, "Packets pass again", logging.WARNING)
         self._started_s = self._next_start_s = self._next_look_s = 0.0
         self._wait_s = _FIRST_WAIT_S
@@ -159,33 +159,33 @@ class ConnectionTracking:
             self._let_pass()
 
     def after_active(self) -> None:
-        """A moment for the commit; nobody behind this one waits for a long one."""
-        self._untold = True
+        """Wait briefly for the commit. A long commit must not delay later participants."""
+        self._resync_due = True
         if self._committing is not None:
             self._committing.join(_COMMIT_WAITED_S)
-        self._tell_all()
+        self._resync()
 
     def before_passive(self) -> None:
-        """Tell no more of connections that end: with its address the kernel ends all that were masqueraded by it."""
+        """Stop replicating connection ends: removing an address ends all connections that it masqueraded."""
         if self._running():
             self._ask("-f internal")
 
     def after_passive(self) -> None:
         """Hold packets back again, let the kernel's entries go in a minute, and ask the other gateway for its own."""
-        self._active = self._untold = False
+        self._active = self._resync_due = False
         if self._running():
             self._hold(True)
             self._ask("-t", "-n")
 
     def stop_now(self) -> None:
-        """Tell the other gateway of nothing more, as :meth:`before_passive`; there is no time for a command."""
+        """Like :meth:`before_passive`, but there is no time for a command."""
         process = self._process
         if process is not None:
             self._silenced = True
             process.kill()
 
     def tick(self, now_s: float) -> None:
-        """Start conntrackd where it should run and does not; look now and then."""
+        """Keep conntrackd running, and poll it."""
         if self._setup is None:
             return
         if self._process is not None and self._process.poll() is not None:
@@ -198,8 +198,8 @@ class ConnectionTracking:
                 self._begin()
             elif now_s > self._started_s + _READY_S:
                 self._process.kill()
-        elif self._untold and not self._under_way():
-            self._tell_all()
+        elif self._resync_due and not self._under_way():
+            self._resync()
         elif now_s >= self._next_look_s:
             self._next_look_s = now_s + _LOOK_EVERY_S
             self._look()
@@ -278,7 +278,7 @@ class ConnectionTracking:
             self._wait_s = _FIRST_WAIT_S
         if self._silenced:
             self._ready = self._silenced = False
-            self._next_start_s = now_s + self._setup.lease_s  # once the addresses have gone: of that it must not tell
+            self._next_start_s = now_s + self._setup.lease_s  # it must not replicate the loss of the addresses
             return
         said = _end_of(self._setup.output).strip().splitlines()
         self._ready, self._entries = False, {}
@@ -299,7 +299,7 @@ class ConnectionTracking:
         self._wait_s = min(2 * self._wait_s, _LONGEST_WAIT_S)
 
     def _change_link(self, port: str, now_s: float) -> None:
-        """Start conntrackd again on another link: by itself it leaves one only if that loses its carrier."""
+        """Restart conntrackd on another link. It changes links automatically only on carrier loss."""
         assert self._process is not None
         log.info("conntrackd receives no messages: it changes to %s", port)
         self._process.kill()
@@ -342,10 +342,10 @@ class ConnectionTracking:
     def _under_way(self) -> bool:
         return self._committing is not None and self._committing.is_alive()
 
-    def _tell_all(self) -> None:
-        """When all is committed: forget what was cached, and tell the other gateway of all that is in this kernel."""
+    def _resync(self) -> None:
+        """After the commit, flush the caches and send all of this kernel's connections to the peer."""
         if not self._under_way():
-            self._committing, self._untold = None, False
+            self._committing, self._resync_due = None, False
             if self._running():
                 self._ask("-f", "-R", "-B")
 
@@ -359,7 +359,7 @@ class ConnectionTracking:
     def _look(self) -> None:
         """Count the connections, and see whether the packet rules are still there and name this gateway's addresses."""
         if self._under_way():
-            return  # which lets packets pass when it is done
+            return  # the commit releases the packets when it ends
         self._entries = entries(self._ask_or_end("-s"))
         self._look_at_arrivals()
         if not self._active and (own := nftables.own_addresses()) != self._own:  # an active one holds nothing back
@@ -376,7 +376,7 @@ class ConnectionTracking:
         assert self._setup is not None
         counters, heard = received(self._ask_or_end("-s link")), self._reception.hears
         self._reception.looked(counters)
-        if self._reception.hears and not heard:  # one that started meanwhile does not know what it has missed
+        if self._reception.hears and not heard:  # a conntrackd started meanwhile cannot know what it missed
             self._ask("-B" if self._active else "-n")
         probe([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
@@ -390,7 +390,7 @@ class ConnectionTracking:
         nftables.run("nft", "-f", "-", stdin=holding(on))
 
     def _ask_or_end(self, *options: str) -> str:
-        """Ask conntrackd. One that does not answer would not commit either: it is ended, and so started again."""
+        """Run a command. An unresponsive conntrackd would not commit either, so it is killed and restarted."""
         try:
             return self._ask(*options)
         except ClusterError as error:
@@ -407,7 +407,7 @@ class ConnectionTracking:
 
 
 def _end_of(file: Path) -> str:
-    """Return the last words of a file, which may be of any length, or gone."""
+    """Return the tail of a file; empty if it is missing."""
     try:
         with file.open("rb") as output:
             output.seek(max(0, output.seek(0, os.SEEK_END) - 4096))

@@ -31,10 +31,10 @@ _BREAK = "guests' connections break at a fail-over."
 
 @dataclass(frozen=True)
 class ConntrackReport:
-    """How a gateway's conntrackd is; by default, well.
+    """The state of a gateway's conntrackd; healthy by default.
 
-    :param hears: the other one's messages arrive.
-    :param blocked: the links that bring heartbeats and nothing for conntrackd.
+    :param hears: the peer's messages arrive.
+    :param blocked: the links that carry heartbeats but nothing for conntrackd.
     """
 
     runs: bool = True
@@ -42,21 +42,21 @@ class ConntrackReport:
     blocked: tuple[str, ...] = ()
 
     @classmethod
-    def parsed(cls, told: dict[str, Any]) -> ConntrackReport:
-        """Return what the other gateway has told.
+    def parsed(cls, report: dict[str, Any]) -> ConntrackReport:
+        """Validate the peer's report.
 
-        :raises RequestRefused: it is no report.
+        :raises RequestRefused: it is malformed.
         """
-        match told:
+        match report:
             case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
                 return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
         raise RequestRefused("The report on conntrackd cannot be read.", "Are both gateways up to date?")
 
 
 def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
-    """Return the worst that is wrong between two gateways.
+    """Return the worst fault between two gateways.
 
-    :param there: None: the other one does not tell. It may send no probes either, so single links are not judged.
+    :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
     remedy = f"Open {CONNTRACKD}/udp between the gateways on the sync and the backup link, in both directions."
     if there is not None and not there.runs:
@@ -81,7 +81,7 @@ class ConntrackMonitor(Manager):
     def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
         self._cluster, self._exchange, self._shown = cluster, exchange, shown
         self._there = ConntrackReport()
-        self._told_at = self._refused_at = float("-inf")
+        self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
         self.registry = AlarmRegistry(cluster.store.record)
         exchange.handle("conntrack_report", self._on_report)
@@ -99,7 +99,7 @@ class ConntrackMonitor(Manager):
 
     def _fault(self) -> Alarm | None:
         here = self._report()
-        if not here.runs or here == self._there == ConntrackReport():  # one that does not run has an alarm of its own
+        if not here.runs or here == self._there == ConntrackReport():  # a stopped conntrackd has its own alarm
             return None
         peer = self._cluster.hot.snapshot()["peer"]
         if peer is None or not self._living_links():  # so has a gateway that is away
@@ -127,11 +127,11 @@ class ConntrackMonitor(Manager):
             except ClusterError as error:
                 if isinstance(error, RequestRefused):
                     self._refused_at = boot_time_s()
-        return self._there if boot_time_s() - self._told_at < BELIEVED_S else None
+        return self._there if boot_time_s() - self._reported_at < BELIEVED_S else None
 
     def _on_report(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         self._take(arguments)
         return asdict(self._report())
 
-    def _take(self, told: dict[str, Any]) -> None:
-        self._there, self._told_at = ConntrackReport.parsed(told), boot_time_s()
+    def _take(self, report: dict[str, Any]) -> None:
+        self._there, self._reported_at = ConntrackReport.parsed(report), boot_time_s()

@@ -1,6 +1,6 @@
-"""What conntrackd and nft are told about connection tracking, as text. Touches nothing.
+"""Generates conntrackd's configuration and nftables rules, and parses its statistics. No side effects.
 
-Whatever goes into it is an address or a name that was checked: conntrackd's configuration knows no quoting.
+Only validated addresses and names are inserted, because conntrackd's configuration has no quoting.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ..linux.nftables import Address, ToolFailed, checked_address, checked_port,
 UDP_PORT = 3780
 #: The table with our packet rules.
 TABLE = "hsmx_conntrack"
-#: Packets are held back for so long unless that is renewed, s: not for ever, should this process be gone.
+#: Holding packets back expires after this time unless renewed, s, in case this process dies.
 HELD_S = 15
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
 #: Longest path of its socket, bytes; conntrackd would cut it.
@@ -27,7 +27,7 @@ _SOCKET_PATH_MAX = 100
 
 @dataclass(frozen=True)
 class ConntrackLink:
-    """A cable between the gateways: this gateway's port and address there, and the other one's."""
+    """A link between the gateways: the local port and both addresses."""
 
     port: str
     own: Address
@@ -45,7 +45,7 @@ class Received:
 
 @dataclass(frozen=True)
 class ConntrackConfig:
-    """What connection tracking needs to know.
+    """The configuration of the participant *conntrack*.
 
     :param program: conntrackd, as an absolute path.
     :param directory: for its files; nobody else's.
@@ -62,9 +62,9 @@ class ConntrackConfig:
 
     @classmethod
     def parsed(cls, setup: Mapping[str, Any]) -> ConntrackConfig:
-        """Return what the agent has sent.
+        """Validate the configuration from the agent.
 
-        :raises ToolFailed: something in it cannot be written down for conntrackd.
+        :raises ToolFailed: a value cannot be expressed in conntrackd's syntax.
         """
         directory, program = str(setup["directory"]), str(setup["program"])
         for path in (directory, program):
@@ -76,12 +76,12 @@ class ConntrackConfig:
         if len(directory) > _SOCKET_PATH_MAX - len("/control"):
             raise ToolFailed(f"The path {directory} is too long for conntrackd.", "Shorten HSMX_CLUSTER_STATE_DIR.")
         links = tuple(
-            ConntrackLink(checked_port(each["port"]), checked_address(each["own"]), checked_address(each["peer"]))
-            for each in setup["links"]
+            ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
+            for link in setup["links"]
         )
         if not links or any(type(link.own) is not type(link.peer) for link in links):
             raise ToolFailed("conntrackd needs a link to the other gateway, with both addresses of one family.")
-        shared = tuple(checked_address(each) for each in setup["shared"])
+        shared = tuple(checked_address(address) for address in setup["shared"])
         return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
 
     @property
@@ -110,8 +110,8 @@ def configuration(setup: ConntrackConfig, own: Sequence[Address], connections: i
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
     channels = "\n".join(_channel(link, first=number == 0) for number, link in enumerate(links))
-    ignored = sorted({*own, *setup.shared, *(checked_address(each) for each in ("127.0.0.1", "::1"))}, key=str)
-    addresses = "\n".join(f"\t\t\t{_family(each)}_address {each}" for each in ignored)
+    ignored = sorted({*own, *setup.shared, *(checked_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
+    addresses = "\n".join(f"\t\t\t{_family(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
 	Mode FTFW {{
@@ -151,18 +151,17 @@ General {{
 def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     """Return the chains of our table.
 
-    conntrackd knows no password: what reaches its port otherwise than over the cable from the other gateway is
-    dropped. While packets are *held* back (see :func:`holding`), what belongs to a connection that this kernel does not
-    know (yet) is dropped, and so is what would make an entry in the way of one: without it an answer from outside
-    that is faster than the commit meets nobody, and is answered with a reset. Whoever sent it sends it again. New TCP
-    connections and echoes pass; so does what concerns this gateway's own addresses.
+    conntrackd has no authentication, so its port accepts only the peer, and only on the links. While packets are *held*
+    back (see :func:`holding`), packets of unknown connections are dropped, and so are those that would create a
+    conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New TCP
+    connections, echoes and traffic to this gateway's own addresses pass.
     """
     peers = "\n".join(
         f'        iifname "{link.port}" {_header(link.peer)} saddr {link.peer} {_header(link.own)} daddr {link.own} '
         f"udp dport {UDP_PORT} accept"
         for link in setup.links
     )
-    known = "\n".join(f"        {each} accept" for each in matching("daddr", list(own)))
+    known = "\n".join(f"        {condition} accept" for condition in matching("daddr", list(own)))
     return f"""\
     set held {{
         type nf_proto; flags timeout;
@@ -183,7 +182,7 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
 
 
 def holding(on: bool) -> str:
-    """Return what nft is told to hold packets of unknown connections back for :data:`HELD_S`, or to let them pass."""
+    """Return the nft commands that hold packets of unknown connections back for :data:`HELD_S`, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
         lines += f"add element inet {TABLE} held {{ ipv4 timeout {HELD_S}s, ipv6 timeout {HELD_S}s }}\n"
@@ -191,10 +190,7 @@ def holding(on: bool) -> str:
 
 
 def entries(statistics: str) -> dict[str, int]:
-    """Return how many connections are in the caches, from what ``conntrackd -s`` prints.
-
-    ``own``: those of this gateway's kernel; ``peer``: those that the other gateway told of.
-    """
+    """Parse ``conntrackd -s``: the number of connections of this kernel (``own``) and of the ``peer``."""
     found = {}
     for cache, name in (("internal", "own"), ("external", "peer")):
         match = re.search(rf"^cache {cache}:\s*\ncurrent active connections:\s*(\d+)", statistics, re.MULTILINE)

@@ -36,19 +36,16 @@ _TO_DHCP_CLIENTS = (
     (0xB1, 0, 0, 0), (0x48, 0, 0, 2), (0x15, 0, 1, _DHCP_CLIENT),
     (0x06, 0, 0, 2048), (0x06, 0, 0, 0),
 )  # fmt: skip
-#: So many failures in a row are a fault. After the first one it is asked again this soon, s.
+#: Consecutive failures that make a fault, and the retry delay after a failure, s.
 FAILURES, AGAIN_S = 3, 1.0
 #: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
 GRACE_S = 10.0
 
 
-# What a guest's device asks of a gateway: a page, an address, a name, a way out. Each is asked once, in a set time.
-
-
 class NotServed(Exception):
-    """A guest would not get what was asked for.
+    """A guest's request would fail.
 
-    :param upstream: the cause seems to lie beyond the gateway, where the other one would meet it too.
+    :param upstream: the cause seems to lie beyond the gateway, so it would affect the peer too.
     """
 
     def __init__(self, problem: str, upstream: bool = False) -> None:
@@ -81,7 +78,7 @@ def dns(address: str, name: str, limit_s: float) -> None:
         try:
             code, answers = _query(address, name, _AAAA if ":" in address else _A, limit_s)
         except TimeoutError:
-            # A server answers or refuses this by itself. If it does, it lives, and waits for those that it asks.
+            # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
             _query(address, "version.bind", _CHAOS_TXT, limit_s)
             raise NotServed(f"{server} gets no answer for {name} from its upstream servers.", upstream=True) from None
     if code or not answers:
@@ -136,7 +133,7 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
 
 
 def answers_ping(address: str, limit_s: float) -> bool:
-    """Tell whether an address answers an echo request."""
+    """Return whether an address answers an echo request."""
     six, deadline = ":" in address, boot_time_s() + limit_s
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if six else (socket.AF_INET, socket.IPPROTO_ICMP)
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as line:
@@ -192,7 +189,7 @@ def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tu
 
 @contextlib.contextmanager
 def _dhcp_listener(device: str) -> Iterator[socket.socket]:
-    """Hear what comes to DHCP clients on a port, and what this machine sends them."""
+    """Capture incoming and outgoing packets to DHCP clients on a port."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in _TO_DHCP_CLIENTS))
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
         program = struct.pack("@HP", len(_TO_DHCP_CLIENTS), ctypes.addressof(code))
@@ -216,7 +213,7 @@ def _options(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 @dataclass
 class Finding:
-    """The answers to one question since the role has changed."""
+    """The results of one probe since the last role change."""
 
     state: str = "unknown"  # good, doubtful, bad
     problem: str = ""
@@ -315,20 +312,20 @@ class GuestChecks:
     before_passive = stop_now = before_active
 
     def tick(self, now_s: float) -> None:
-        self._reached |= {one.address for one in self._askers if not one.active and one.served.state == "good"}
+        self._reached |= {asker.address for asker in self._askers if not asker.active and asker.served.state == "good"}
 
     def status(self) -> dict[str, Any]:
-        return {"checks": [self._as_dict(one) for one in self._askers]}
+        return {"checks": [self._as_dict(asker) for asker in self._askers]}
 
-    def _as_dict(self, one: _Asker) -> dict[str, Any]:
-        # Some firewalls keep the two gateways apart: silence says nothing where there never was an answer.
-        served = one.served if one.active or one.address in self._reached else Finding()
+    def _as_dict(self, asker: _Asker) -> dict[str, Any]:
+        # Some firewalls separate the gateways, so silence counts only if the address has answered before.
+        served = asker.served if asker.active or asker.address in self._reached else Finding()
         return {
-            "name": one.check.name, "port": one.check.port, "address": one.address, "active": one.active,
-            "served": served.as_dict(), "standby": one.standby.as_dict(),
+            "name": asker.check.name, "port": asker.check.port, "address": asker.address, "active": asker.active,
+            "served": served.as_dict(), "standby": asker.standby.as_dict(),
         }  # fmt: skip
 
     def _begin(self, active: bool) -> None:
-        for one in self._askers:
-            one.ended.set()
-        self._active, self._askers = active, [_Asker(active, **one) for one in self._setup.get("checks", ())]
+        for asker in self._askers:
+            asker.ended.set()
+        self._active, self._askers = active, [_Asker(active, **placed) for placed in self._setup.get("checks", ())]

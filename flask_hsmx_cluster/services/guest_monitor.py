@@ -1,4 +1,4 @@
-"""What follows from the guest checks: alarms, and a fail-over where the other gateway may do better.
+"""Turns the results of guest checks into alarms, and into a failover if the peer may do better.
 
 A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only after
 the active gateway has asked the passive one what it knows.
@@ -28,7 +28,7 @@ LAG_S = 3.0
 #: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
 FORGIVEN_AFTER_S = 600.0
 
-#: By the name of a check what a gateway has found.
+#: A gateway's results, by name of the check.
 Rows = Mapping[str, Mapping[str, Any]]
 
 _LOOK_AT = {
@@ -46,7 +46,7 @@ def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
 
 
 def why_stay(check: GuestCheck, found: Rows, theirs: Rows) -> str:
-    """Return why a fail-over would not mend a fault; empty if it may.
+    """Return why a failover would not fix a fault; empty if it may.
 
     :param found: all :func:`faults`.
     """
@@ -77,16 +77,16 @@ class GuestMonitor:
 
     def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
         self._cluster, self._exchange, self._shown = cluster, exchange, shown
-        self._checks = {one.name: one for one in stated_by(cluster).guest_checks}
+        self._checks = {check.name: check for check in stated_by(cluster).guest_checks}
         self._numbers = checks_that_move(cluster)
         self._theirs: Rows = {}
-        self._ask_at = boot_time_s() + ASK_EVERY_S  # it has missed the services while this agent restarted
-        self._worth_since: dict[str, float] = {}  #: since when a fail-over promises to mend a check
+        self._ask_at = boot_time_s() + ASK_EVERY_S  # the peer saw the services down while this agent restarted
+        self._worth_since: dict[str, float] = {}  #: since when a failover promises to fix a check
         self._moving: set[str] = set()
-        self._reported: set[str] = set()  #: what the decision core has ever been told of
-        self._failed: dict[str, float] = {}  #: what failed here in the active role, and when guests last suffered
+        self._reported: set[str] = set()  #: checks ever reported to the decision core
+        self._failed: dict[str, float] = {}  #: checks that failed here while active, and when guests last suffered
         self._standby_bad: set[str] = set()
-        exchange.handle("guest_checks", lambda _sender, told: self._answer(told.get("failing") is True))
+        exchange.handle("guest_checks", lambda _sender, request: self._answer(request.get("failing") is True))
 
     def every_s(self) -> float:
         """Return the time until the next look."""
@@ -116,7 +116,7 @@ class GuestMonitor:
         return [{**row, "served": found.get(row["name"], row["served"])} for row in self._shown()]
 
     def health(self) -> list[dict[str, Any]]:
-        """Return the faults that the decision core is not told of: the gateway is not healthy, though nothing moves."""
+        """Return the faults that count as ill health but are not reported to the decision core."""
         return [{"key": f"guests_{name}", "text": f"the check {name} fails", "moves": False}
                 for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
 
@@ -135,7 +135,7 @@ class GuestMonitor:
                 yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
 
     def _round_s(self, name: str) -> float:
-        """Return the time in which both gateways have asked anew: one meets a common fault, or its end, first."""
+        """Return the time in which both gateways probe again. One sees a common fault, or its end, first."""
         return self._checks[name].every_s + 2 * self._checks[name].limit_s + LAG_S
 
     def _rows(self, active: bool) -> Rows:
@@ -146,7 +146,7 @@ class GuestMonitor:
         standby = {name: row["standby"] for name, row in self._rows(active=False).items()}
         repaired = {name for name in self._standby_bad if name in standby and standby[name]["state"] == "good"}
         self._standby_bad = {name for name, finding in standby.items() if finding["problem"]}
-        if self._theirs:  # else nobody looks from the guests' side, as in the midst of a hand-over
+        if self._theirs:  # otherwise nobody probes from the guests' network, as during a handover
             repaired |= {name for name, row in mine.items() if row["served"]["state"] == "good"}
         kept = {name: at for name, at in self._failed.items() if name not in repaired and now - at < FORGIVEN_AFTER_S}
         self._failed = kept | {name: now for name, fault in found.items() if not fault["upstream"]}

@@ -1,4 +1,4 @@
-"""Health checks of the host: commands, and callables of its app, carried out now and then on both gateways."""
+"""The host's health checks: commands and callables that run periodically on both gateways."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from .config import Check, check_from
 from .hooks import AppNotLoaded, Runner
 from .subprocesses import Program
 
-#: It is looked this often whether one is due, s.
+#: Polling period for due checks, s.
 LOOK_EVERY_S = 0.2
 
 
 @dataclass
 class _Found:
-    """What a check found last.
+    """The last result of a check.
 
     :param problem: empty if all was well.
     """
@@ -33,7 +33,7 @@ class _Found:
 
 
 class Checks:
-    """The participant. It has a thread of its own: a check that takes long is in no step's way."""
+    """The participant. Checks run on their own thread, so a slow check delays no step."""
 
     name = "checks"
 
@@ -47,7 +47,7 @@ class Checks:
 
     def configure(self, setup: Mapping[str, Any]) -> None:
         self._owner = str(setup.get("owner", ""))
-        self._checks = [check_from(one) for one in setup.get("checks", ())]
+        self._checks = [check_from(row) for row in setup.get("checks", ())]
         called = any(not check.command for check in self._checks)
         self._runner.use(self.name, tuple(setup["runner"]) if called else (), self._owner)
         self._runner.keep()
@@ -91,7 +91,7 @@ class Checks:
             time.sleep(LOOK_EVERY_S)
 
     def _carry_out(self, check: Check) -> _Found:
-        """Return what it found.
+        """Run a check.
 
         :raises AppNotLoaded: it was not carried out.
         """

@@ -22,9 +22,9 @@ from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
-#: One that has ended is started again after this time, s; doubled each time up to the limit, until the app is loaded.
+#: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
 AGAIN_S, AGAIN_MOST_S = 5.0, 160.0
-#: It ends a call at its limit; its word is waited for this much longer, s.
+#: The runner ends a call at its limit. Its reply may take this much longer, s.
 ANSWER_S = 0.2
 #: An app that is not loaded after this time is an alarm, s.
 LOAD_MOST_S = 60.0
@@ -34,17 +34,16 @@ _SEE = "See what `flask cluster hooks` said in the agent's log."
 SHOWN_S = 24 * 3600.0
 
 
-# The process that has the host's app, for callables: neither the agent nor this process has it.
-# ``flask cluster hooks`` loads it, once and without the agent's capabilities, and forks for each call: one that hangs
-# or crashes takes nothing along. It is started only if there are callables: it takes as much memory as the app.
-
-
 class AppNotLoaded(CommandFailed):
-    """The process that has the app does not run: nothing is known of the callable."""
+    """The runner is down, so the callable's result is unknown."""
 
 
 class Runner:
-    """Several may use it, each from its own thread."""
+    """Client of the process that runs the host's callables. Thread-safe.
+
+    ``flask cluster hooks`` loads the app once, without the agent's capabilities. It forks for each call, which isolates
+    hangs and crashes. It needs as much memory as the app, so it runs only if there are callables.
+    """
 
     def __init__(self) -> None:
         self._argv: Argv = ()
@@ -55,12 +54,12 @@ class Runner:
         self._number = 0
         self._waiting: dict[int, Future[str]] = {}
         self._started_at, self._again_s, self._gone_at = float("-inf"), 0.0, 0.0
-        self._lock = threading.Lock()  # of what a call needs: never held for long
-        self._tending = threading.Lock()  # held by who starts or ends it: to find what it left behind takes time
+        self._lock = threading.Lock()  # guards the state of calls; held briefly
+        self._tending = threading.Lock()  # held during start and stop; finding leftover processes is slow
         self.ready = False  #: the app is loaded
 
     def use(self, user: str, argv: Argv, owner: str) -> None:
-        """Take note of who needs it; started by :meth:`keep`.
+        """Register or unregister a user. :meth:`keep` starts the runner.
 
         :param argv: its command; empty: the user needs it no more.
         :param owner: this gateway's state directory.
@@ -111,12 +110,12 @@ class Runner:
             self._program, self._socket, self._waiting = program, ours, {}
         threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
 
-    def call(self, number: int, limit_s: float, told: Mapping[str, Any] | None) -> None:
-        """Have a callable called, and wait for its end.
+    def call(self, number: int, limit_s: float, context: Mapping[str, Any] | None) -> None:
+        """Run a callable and wait for it.
 
-        :param told: what a hook is told; None for a check.
-        :raises AppNotLoaded: it was not called, or its end is not known.
-        :raises CommandFailed: it failed, or was not done in time.
+        :param context: the argument of a hook; None for a check.
+        :raises AppNotLoaded: it was not called, or its result is unknown.
+        :raises CommandFailed: it failed or timed out.
         """
         with self._lock:
             if self._socket is None:
@@ -124,7 +123,7 @@ class Runner:
             self._number += 1
             this, answer, waiting, program = self._number, Future[str](), self._waiting, self._program
             waiting[this] = answer
-            message = {"id": this, "number": number, "limit_s": limit_s, "told": told}
+            message = {"id": this, "number": number, "limit_s": limit_s, "told": context}
             with contextlib.suppress(OSError):  # then nobody answers
                 self._socket.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
         try:
@@ -140,7 +139,7 @@ class Runner:
             raise CommandFailed(f"{error}.", "See the agent's log.")
 
     def _end(self) -> None:
-        """End it, and what it has begun."""
+        """Stop the runner and its children."""
         with self._lock:
             if self._socket is not None:
                 with contextlib.suppress(OSError):
@@ -152,7 +151,7 @@ class Runner:
             end_left_behind(self._mark)
 
     def _part(self) -> None:
-        """Nobody is at the other end any more."""
+        """Mark the runner as disconnected."""
         if self.ready:
             self._gone_at = boot_time_s()
         self.ready, self._socket = False, None
@@ -165,7 +164,7 @@ class Runner:
         return [Alarm("hooks_app", "critical", text, f"{_SEE} It is tried again.")]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
-        """Hand its answers to those who wait for them. The first one says that the app is loaded."""
+        """Dispatch the runner's replies. The first reply means that the app is loaded."""
         with ours:
             with contextlib.suppress(OSError):  # one that was killed with requests unread resets the connection
                 while data := ours.recv(65536):
@@ -174,15 +173,15 @@ class Runner:
                             self.ready, self._again_s = True, AGAIN_S
                     _take(data, waiting)
             with self._lock:
-                if self._socket is ours:  # it has ended by itself
+                if self._socket is ours:  # the runner exited unasked
                     self._part()
         while waiting:
-            with contextlib.suppress(KeyError):  # it has just given up
+            with contextlib.suppress(KeyError):  # the caller has just timed out
                 waiting.popitem()[1].set_exception(AppNotLoaded("the process that has the app ended.", _SEE))
 
 
 def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
-    """Hand an answer to whoever waits for it. A callable may have written anything, or twice."""
+    """Pass a reply to its caller. A callable may have written garbage, or replied twice."""
     try:
         answer = json.loads(data)
         asked, error = waiting.pop(answer["id"], None), str(answer["error"])
@@ -196,7 +195,7 @@ def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
 
 @dataclass
 class _Outcome:
-    """How a hook went when it was called last."""
+    """The result of a hook's last call."""
 
     at: float
     took_s: float
@@ -220,7 +219,7 @@ class Hooks:
         owner = str(setup.get("owner", ""))
         self._mark = f"{owner}:hooks"
         end_left_behind(self._mark)
-        self._hooks = sorted((stated_hook(one) for one in setup.get("hooks", ())), key=lambda hook: hook.order)
+        self._hooks = sorted((stated_hook(row) for row in setup.get("hooks", ())), key=lambda hook: hook.order)
         called = any(not hook.command for hook in self._hooks)
         self._runner.use(self.name, tuple(setup["runner"]) if called else (), owner)
         self._runner.keep()
@@ -273,16 +272,16 @@ class Hooks:
         }  # fmt: skip
 
     def _call(self, step: str, role: str) -> None:
-        """Call the hooks of a step, one after the other.
+        """Call the hooks of a step in order.
 
-        :raises CommandFailed: one failed; the others were called all the same.
+        :raises CommandFailed: a hook failed; the others were still called.
         """
-        told = {"step": step, "role": role, "reason": self._situation.reason, "term": self._situation.term}
+        context = {"step": step, "role": role, "reason": self._situation.reason, "term": self._situation.term}
         failed = []
-        for hook in (one for one in self._hooks if one.step == step):
+        for hook in (candidate for candidate in self._hooks if candidate.step == step):
             began, error = boot_time_s(), None
             try:
-                self._call_one(hook, told)
+                self._call_one(hook, context)
             except ClusterError as problem:
                 error = problem
                 failed.append(f"Hook {hook.name} ({step}) failed: {error.message}")
@@ -290,13 +289,13 @@ class Hooks:
         if failed:
             raise CommandFailed(" ".join(failed), "The change of role went on without it.")
 
-    def _call_one(self, hook: Hook, told: Mapping[str, Any]) -> None:
+    def _call_one(self, hook: Hook, context: Mapping[str, Any]) -> None:
         if hook.command:
-            variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in told.items()}
+            variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)
             try:
                 self._running.succeed(hook.limit_s)
             finally:
                 self._running = None
         else:
-            self._runner.call(hook.number, hook.limit_s, told)
+            self._runner.call(hook.number, hook.limit_s, context)

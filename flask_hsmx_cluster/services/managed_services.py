@@ -1,4 +1,4 @@
-"""The services of the firmware: those of the active gateway run there only, those of both run always."""
+"""Starts and stops the firmware's services. Each runs either on the active gateway only or on both."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from .config import Argv, Service, service_from
 from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
-#: A service's own word for whether it runs is asked for this often, s.
+#: Period of a service's status command, s.
 STATUS_EVERY_S = 3.0
-#: One that has died is started again after this time, s; doubled with each further time up to the limit.
+#: Restart back-off of a service that has died, s: first and longest wait. It doubles.
 AGAIN_AFTER_S, AGAIN_MOST_S = 1.0, 60.0
-#: One that has run for so long has not failed before, s.
+#: Uptime after which earlier failures are forgotten, s.
 STEADY_S = 30.0
 #: A program in the foreground is given this long to end in a hand-over, and when the agent is silent, s.
 END_S, END_NOW_S = 0.4, 0.2
@@ -33,7 +33,7 @@ class Managed:
     def __init__(self, service: Service, owner: str) -> None:
         self.service = service
         self.mark = f"{owner}:{service.name}"
-        self.program: Program | None = None  #: of one that stays in the foreground
+        self.program: Program | None = None  #: the process of a foreground service
         self.runs = False
         self.problem: ClusterError | None = None
         self.since = boot_time_s()
@@ -44,7 +44,7 @@ class Managed:
         self.refresh_at = float("-inf")
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
-        """Return what starts it, stops it, and tells whether it runs."""
+        """Return the commands for start, stop and status."""
         unit = self.service.unit
         if unit:
             return (
@@ -58,7 +58,7 @@ class Managed:
             self.runs, self.since = runs, boot_time_s()
 
     def failed(self, error: ClusterError, now_s: float | None = None) -> None:
-        """Note that it could not be started or stopped, or has died: it is tried again, ever later."""
+        """Record a failure, and schedule a retry with back-off."""
         self.problem = error
         now_s = boot_time_s() if now_s is None else now_s
         self.again_at = now_s + min(AGAIN_AFTER_S * 2**self.failures, AGAIN_MOST_S)
@@ -73,7 +73,7 @@ class Managed:
             code = self.program.code() if self.program else None
             if self.program is not None and code is not None:
                 self.program = None
-                end_left_behind(self.mark)  # one that goes to the background would be there once more each time
+                end_left_behind(self.mark)  # a service that daemonises would multiply with each restart
                 why = f"it has ended with status {code}."
                 self.failed(CommandFailed(why, "See the agent's log for what it said."), now)
             self.turned(self.program is not None)
@@ -87,7 +87,7 @@ class Managed:
             self.failures, self.problem = 0, None
 
     def refresh(self) -> None:
-        """Have it bring the kernel up to date."""
+        """Run the service's refresh command, which updates the kernel's state."""
         try:
             Program(self.service.refresh, self.mark).succeed(self.service.limit_s)
             self.stale = None
@@ -95,12 +95,12 @@ class Managed:
             self.stale, self.refresh_at = error, boot_time_s() + AGAIN_AFTER_S
 
     def as_dict(self, wanted: bool) -> dict[str, Any]:
-        one = self.service
+        service = self.service
         state = "runs" if self.runs else "stopped"
         if self.runs is not wanted:
             state = "failed" if self.problem is not None else "changes"
         return {
-            "name": one.name, "runs_on": one.runs_on, "when": one.when, "wanted": wanted, "runs": self.runs,
+            "name": service.name, "runs_on": service.runs_on, "when": service.when, "wanted": wanted, "runs": self.runs,
             "state": state, "since_s": round(boot_time_s() - self.since, 1), "restarts": self.failures,
             "problem": self.problem.message if self.problem else "", "stale": self.stale.message if self.stale else "",
         }  # fmt: skip
@@ -114,18 +114,20 @@ class FirmwareServices:
     def __init__(self) -> None:
         self._all: list[Managed] = []
         self._owner = ""
-        self._allowed: frozenset[str] = frozenset()  #: which of the active gateway's may run: ``before``, ``after``
-        self._loose: list[Program] = []  #: that nobody waits for
-        self._lock = threading.Lock()  # what may run, and starting it
+        self._allowed: frozenset[str] = frozenset()  #: active-only services that may run: ``before``, ``after``
+        self._loose: list[Program] = []  #: programs that are not waited for
+        self._lock = threading.Lock()  # makes checking ``_allowed`` and starting atomic
 
     # -- steps ------------------------------------------------------------------------------------------------
 
     def configure(self, setup: Mapping[str, Any]) -> None:
         self._owner = setup.get("owner", self._owner)
-        stated = [service_from(one) for one in setup.get("services", ())]
-        kept = {one.service.name: one for one in self._all if one.service in stated}
-        gone = [one for one in self._all if one.service.name not in kept]
-        end_left_behind(*(f"{self._owner}:{one.name}" for one in stated if one.run and one.name not in kept))
+        stated = [service_from(row) for row in setup.get("services", ())]
+        kept = {managed.service.name: managed for managed in self._all if managed.service in stated}
+        gone = [managed for managed in self._all if managed.service.name not in kept]
+        end_left_behind(
+            *(f"{self._owner}:{service.name}" for service in stated if service.run and service.name not in kept)
+        )
         self._all = [kept.get(service.name) or Managed(service, self._owner) for service in stated]
         self._stop(gone)
 
@@ -134,9 +136,9 @@ class FirmwareServices:
         try:
             self._start()
         finally:
-            for one in self._all:
-                if one.service.refresh and self._allowed:
-                    one.refresh()
+            for managed in self._all:
+                if managed.service.refresh and self._allowed:
+                    managed.refresh()
 
     def after_active(self) -> None:
         self._allow({"before", "after"})
@@ -144,8 +146,8 @@ class FirmwareServices:
 
     def before_passive(self) -> None:
         self._allow(())
-        for one in self._all:
-            one.stale = None
+        for managed in self._all:
+            managed.stale = None
         self._stop(self._active_only())
 
     def after_passive(self) -> None:
@@ -153,137 +155,137 @@ class FirmwareServices:
 
     def stop_now(self) -> None:
         self._allow(())
-        for one in self._active_only():
-            if not one.service.run:  # goes on after the end of this process, if need be
-                one.asked_at = UNKNOWN
-                self._let_go(one.commands()[1], one.mark)
-                if one.service.unit:  # its own patience with stopping may be long
-                    self._let_go((SYSTEMCTL, "kill", "--signal=KILL", one.service.unit), one.mark)
-        end([program for one in self._active_only() if (program := one.program)], END_NOW_S)
-        end_left_behind(*(one.mark for one in self._active_only() if one.service.run))
+        for managed in self._active_only():
+            if not managed.service.run:  # goes on after the end of this process, if need be
+                managed.asked_at = UNKNOWN
+                self._let_go(managed.commands()[1], managed.mark)
+                if managed.service.unit:  # the unit's stop timeout may be long
+                    self._let_go((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
+        end([program for managed in self._active_only() if (program := managed.program)], END_NOW_S)
+        end_left_behind(*(managed.mark for managed in self._active_only() if managed.service.run))
 
     def tick(self, now_s: float) -> None:
-        for one in self._all:
+        for managed in self._all:
             try:
-                one.look(now_s)
-                wanted = self._wanted(one)
-                if one.runs is not wanted and now_s >= one.again_at:
+                managed.look(now_s)
+                wanted = self._wanted(managed)
+                if managed.runs is not wanted and now_s >= managed.again_at:
                     if wanted:
-                        self._start_one(one)
-                    elif one.service.runs_on == "active":
-                        self._stop([one])
-                if one.stale and one.runs and now_s >= one.refresh_at:
-                    one.refresh()
+                        self._start_one(managed)
+                    elif managed.service.runs_on == "active":
+                        self._stop([managed])
+                if managed.stale and managed.runs and now_s >= managed.refresh_at:
+                    managed.refresh()
             except ClusterError as error:
-                one.failed(error, now_s)
+                managed.failed(error, now_s)
 
     def status(self) -> dict[str, Any]:
-        shown = [one.as_dict(self._wanted(one)) for one in list(self._all)]
-        alarms = [alarm.as_dict() for one in list(self._all) for alarm in self._alarms(one)]
+        shown = [managed.as_dict(self._wanted(managed)) for managed in list(self._all)]
+        alarms = [alarm.as_dict() for managed in list(self._all) for alarm in self._alarms(managed)]
         return {"services": shown, "alarms": alarms}
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
     def _let_go(self, argv: Argv, mark: str) -> None:
         """Start a program that nobody waits for."""
-        self._loose = [one for one in self._loose if one.code() is None]
+        self._loose = [program for program in self._loose if program.code() is None]
         try:
             self._loose.append(Program(argv, mark, captured=False, tied=False))
-        except CommandFailed as error:  # the others are to be stopped all the same
+        except CommandFailed as error:  # the other services must still be stopped
             log.warning("%s", error.message)
 
     def _allow(self, which: Iterable[str]) -> None:
         with self._lock:
             self._allowed = frozenset(which)
 
-    def _wanted(self, one: Managed) -> bool:
-        return one.service.runs_on == "both" or one.service.when in self._allowed
+    def _wanted(self, managed: Managed) -> bool:
+        return managed.service.runs_on == "both" or managed.service.when in self._allowed
 
     def _active_only(self) -> list[Managed]:
-        return [one for one in reversed(self._all) if one.service.runs_on == "active"]
+        return [managed for managed in reversed(self._all) if managed.service.runs_on == "active"]
 
     def _start(self) -> None:
-        """Start in their order what may run and does not.
+        """Start the allowed services that are not running, in order.
 
         :raises CommandFailed: one could not be started; the others are.
         """
         failed = []
-        for one in self._all:
-            if self._wanted(one) and not one.runs:
+        for managed in self._all:
+            if self._wanted(managed) and not managed.runs:
                 try:
-                    self._start_one(one)
+                    self._start_one(managed)
                 except ClusterError as error:
-                    one.failed(error)
-                    failed.append(f"{one.service.name} could not be started: {error.message}")
+                    managed.failed(error)
+                    failed.append(f"{managed.service.name} could not be started: {error.message}")
         if failed:
             raise CommandFailed(" ".join(failed), "It is tried again by itself.")
 
-    def _start_one(self, one: Managed) -> None:
+    def _start_one(self, managed: Managed) -> None:
         with self._lock:  # once it may not run any more, nothing starts it
-            if not self._wanted(one):
+            if not self._wanted(managed):
                 return
-            if one.service.run:
-                one.program = Program(one.service.run, one.mark, captured=False)
-                one.turned(True)
+            if managed.service.run:
+                managed.program = Program(managed.service.run, managed.mark, captured=False)
+                managed.turned(True)
                 return
-            starting = one.program = Program(one.commands()[0], one.mark)
+            starting = managed.program = Program(managed.commands()[0], managed.mark)
         try:
-            starting.succeed(one.service.limit_s)
+            starting.succeed(managed.service.limit_s)
         finally:
-            one.program = None
-        one.problem = None
-        one.turned(True)
-        one.asked_at = boot_time_s()
+            managed.program = None
+        managed.problem = None
+        managed.turned(True)
+        managed.asked_at = boot_time_s()
 
     def _stop(self, which: Sequence[Managed]) -> None:
         """Stop services, all at the same time.
 
         :raises CommandFailed: one could not be stopped; the others are.
         """
-        foreground = [one for one in which if one.service.run and one.program]
+        foreground = [managed for managed in which if managed.service.run and managed.program]
         stopping: list[tuple[Managed, Program]] = []
         failed: list[str] = []
 
-        def refused(one: Managed, error: ClusterError) -> None:
-            one.failed(error)
-            failed.append(f"{one.service.name} could not be stopped: {error.message}")
+        def refused(managed: Managed, error: ClusterError) -> None:
+            managed.failed(error)
+            failed.append(f"{managed.service.name} could not be stopped: {error.message}")
 
-        for one in which:
-            if not one.service.run and (one.runs or one.asked_at == UNKNOWN):
+        for managed in which:
+            if not managed.service.run and (managed.runs or managed.asked_at == UNKNOWN):
                 try:
-                    stopping.append((one, Program(one.commands()[1], one.mark)))
+                    stopping.append((managed, Program(managed.commands()[1], managed.mark)))
                 except CommandFailed as error:
-                    refused(one, error)
-        end([one.program for one in foreground if one.program], END_S)
-        end_left_behind(*(one.mark for one in foreground))
-        for one in foreground:
-            one.program = None
-            one.problem, one.failures = None, 0
-            one.turned(False)
-        for one, program in stopping:
+                    refused(managed, error)
+        end([managed.program for managed in foreground if managed.program], END_S)
+        end_left_behind(*(managed.mark for managed in foreground))
+        for managed in foreground:
+            managed.program = None
+            managed.problem, managed.failures = None, 0
+            managed.turned(False)
+        for managed, program in stopping:
             try:
-                program.succeed(one.service.limit_s)
-                one.problem, one.failures, one.asked_at = None, 0, boot_time_s()
-                one.turned(False)
+                program.succeed(managed.service.limit_s)
+                managed.problem, managed.failures, managed.asked_at = None, 0, boot_time_s()
+                managed.turned(False)
             except ClusterError as error:
-                refused(one, error)
+                refused(managed, error)
         if failed:
             raise CommandFailed(" ".join(failed), "It is tried again by itself.")
 
-    def _alarms(self, one: Managed) -> list[Alarm]:
-        wanted, name, problem = self._wanted(one), one.service.name, one.problem
-        if (stale := one.stale) and one.runs:
+    def _alarms(self, managed: Managed) -> list[Alarm]:
+        wanted, name, problem = self._wanted(managed), managed.service.name, managed.problem
+        if (stale := managed.stale) and managed.runs:
             text = f"Service {name} could not be refreshed, so guests may have to log in again: {stale.message}"
             remedy = f"{stale.remedy} It is tried again by itself."
             return [Alarm(f"service_{name}", "critical", text, remedy)]
-        if problem is None or (one.runs is wanted and one.failures < 2):
+        if problem is None or (managed.runs is wanted and managed.failures < 2):
             return []
-        if one.runs and wanted:
-            text = f"Service {name} was started again {one.failures} times: {problem.message}"
+        if managed.runs and wanted:
+            text = f"Service {name} was started again {managed.failures} times: {problem.message}"
         elif wanted:
             text = f"Service {name} does not run: {problem.message}"
         else:
             text = f"Service {name} still runs on the passive gateway: {problem.message}"
-        severity = "warning" if one.runs and wanted else "critical"
+        severity = "warning" if managed.runs and wanted else "critical"
         remedy = f"{problem.remedy} It is tried again by itself.".strip()
         return [Alarm(f"service_{name}", severity, text, remedy)]

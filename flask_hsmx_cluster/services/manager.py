@@ -1,4 +1,4 @@
-"""What follows the role as the agent tends it: its process runs and is set up, and people are shown how it goes."""
+"""Services in the agent: runs the worker of everything that follows the role, and reports its state."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from .participant_config import (
 
 SET_UP_EVERY_S = 2.0
 LOOK_EVERY_S = 1.0
-#: Both where nothing follows the role, s: waking up costs more than looking.
+#: Replaces both periods if nothing follows the role, s. Waking up costs more than the work.
 IDLE_EVERY_S = 5.0
 LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
@@ -38,7 +38,7 @@ SET_UP_TIMEOUT_S = 10.0
 
 
 class ServicesManager(WorkerManager[ServicesProcess]):
-    """Keeps the process set up as the settings in force demand; none runs while there is nothing to do."""
+    """Configures the worker from the settings. It runs only if a participant has work."""
 
     NOT_READY = logging.INFO, "Services and hooks are not ready yet"
 
@@ -63,7 +63,6 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         }
 
     def _period_s(self, period_s: float) -> float:
-        """Return how often something is done, s: seldom where nothing follows the role."""
         return period_s if self._client.follow else IDLE_EVERY_S
 
     def _first_set_up(self) -> None:
@@ -116,7 +115,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return "set up"
 
     def look(self) -> str:
-        """See how everything that follows the role is, and bring the alarms up to date."""
+        """Fetch the participants' status, and update alarms and health."""
         if self._in_force is None:
             self.update_alarms()
             return "nothing follows the role"
@@ -136,19 +135,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def _report_health(self) -> None:
         """Let the decision core weigh the checks that may move the role."""
-        found = {one["name"]: one["state"] for one in self.shown("checks").get("checks", ())}
+        found = {check["name"]: check["state"] for check in self.shown("checks").get("checks", ())}
         for number, name in enumerate(self._client.checks):
             if name in found:
                 self._cluster.hot.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
 
     def command(self, participant: str, **wish: Any) -> None:
-        """Tell a participant what an operator wants of it.
+        """Pass an operator's command to a participant.
 
-        :raises ClusterError: it cannot be.
+        :raises ClusterError: it is refused.
         """
         self._worker.ask("command", LOOK_TIMEOUT_S, participant=participant, **wish)
 
-    # -- what is told -----------------------------------------------------------------------------------------
+    # -- status -------------------------------------------------------------------------------------------------
 
     def status(self) -> dict[str, Any] | None:
         """Return what the verb ``status`` shows; None where nothing follows the role, nor could."""
@@ -174,7 +173,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._guests.health() if self._guests else []
 
     def shown(self, participant: str) -> dict[str, Any]:
-        """Return what a participant showed last; empty if nothing yet."""
+        """Return a participant's last status; empty before the first."""
         return dict(self._shown.get("participants", {}).get(participant, {}))
 
     def alarms(self) -> Iterator[Alarm]:
@@ -190,5 +189,5 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         if self._guests:
             yield from self._guests.alarms()
         for shown in self._shown.get("participants", {}).values():
-            for one in shown.get("alarms", ()):
-                yield Alarm(one["key"], one["severity"], one["text"], one["remedy"])
+            for alarm in shown.get("alarms", ()):
+                yield Alarm(alarm["key"], alarm["severity"], alarm["text"], alarm["remedy"])

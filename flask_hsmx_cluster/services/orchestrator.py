@@ -15,8 +15,8 @@ from ..linux.clock import boot_time_s
 from .participant import Commanded, Exclusive, Participant, Stage
 
 log = logging.getLogger(__name__)
-#: What comes before the addresses come, or go, may take this long for all participants together, s; one alone is waited
-#: for half of it: hooks that hang must not have services run on both gateways.
+#: Time limits of a ``before_*`` stage, s: for all participants together, and for one. A hanging hook must not leave
+#: services running on both gateways.
 BEFORE_MOST_S, ALONE_MOST_S = 1.0, 0.5
 #: One participant is waited for this long in the other stages before the next one goes on, s.
 AFTER_MOST_S = 60.0
@@ -24,7 +24,7 @@ TICK_EVERY_S = 0.5
 #: How long stopping everything at once may take, s.
 STOP_MOST_S = 0.4
 
-#: Takes what has failed: participant, step, why.
+#: Called with participant, step and error.
 Failed = Callable[[str, str, ClusterError], None]
 #: Takes a stage that has been reached, and the turn in which the agent wanted it.
 Reached = Callable[[Stage, int], None]
@@ -49,15 +49,15 @@ class _Lane:
 
 
 class Orchestrator:
-    """Knows the stage that the agent wants and brings every participant there.
+    """Brings every participant to the stage that the agent wants.
 
-    :param participants: in the order in which they become active.
-    :param failed: told of each step that failed or was too slow.
-    :param reached: told of each stage that was reached, unless another one was wanted meanwhile.
+    :param participants: in activation order.
+    :param failed: called for each step that failed or timed out.
+    :param reached: called for each stage reached, unless another was requested meanwhile.
     """
 
     def __init__(self, participants: Sequence[Participant], failed: Failed, reached: Reached) -> None:
-        self._lanes = [_Lane(one) for one in participants]
+        self._lanes = [_Lane(participant) for participant in participants]
         self._failed, self._reached = failed, reached
         self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
@@ -67,9 +67,9 @@ class Orchestrator:
         threading.Thread(target=self._run, name="conductor", daemon=True).start()
 
     def want(self, stage: Stage, turn: int) -> None:
-        """Go to a stage; nothing, if it is the one that was wanted last.
+        """Request a stage. A repeated request does nothing.
 
-        :param turn: another one for each change of the agent's mind.
+        :param turn: changes with each new request of the agent.
         """
         with self._changed:
             self._wanted = (stage, turn)
@@ -98,7 +98,7 @@ class Orchestrator:
             raise refused[0]
 
     def stop_now(self) -> bool:
-        """End everything that must run on one gateway only, at once; say whether there could be anything.
+        """Stop everything that is active-only at once; return whether anything could have been running.
 
         Any thread may call it; a second one waits for the first. The stage is *passive* afterwards.
         """
@@ -106,7 +106,7 @@ class Orchestrator:
             with self._changed:
                 if {self._wanted[0], self._at[0] if self._at else Stage.PASSIVE} == {Stage.PASSIVE}:
                     return False
-                # Whatever is wanted next is a change, even if it is what was wanted last.
+                # The next request counts as a change, even if it repeats the last.
                 self._wanted, self._at = (Stage.PASSIVE, 0), None
                 self._changed.notify_all()
             stopping = [threading.Thread(target=self._stop, args=(lane,), daemon=True) for lane in self._lanes]
@@ -124,9 +124,9 @@ class Orchestrator:
             time.sleep(0.01)
 
     def command(self, participant: str, **wish: Any) -> None:
-        """Tell a participant what an operator wants of it.
+        """Pass an operator's command to a participant.
 
-        :raises ClusterError: it cannot be.
+        :raises ClusterError: it is refused.
         """
         for lane in self._lanes:
             if lane.participant.name == participant and isinstance(lane.participant, Commanded):
@@ -138,7 +138,7 @@ class Orchestrator:
         shown = {lane.participant.name: lane.participant.status() for lane in self._lanes}
         return {"stage": self._at[0].value if self._at else Stage.PASSIVE.value, "participants": shown}
 
-    # -- the conductor's own thread ----------------------------------------------------------------------------
+    # -- the orchestrator's thread ------------------------------------------------------------------------------
 
     def _run(self) -> None:
         while True:
@@ -174,9 +174,9 @@ class Orchestrator:
             self._reached(stage, turn)
 
     def _lead(self, stage: Stage, limit_s: float) -> None:
-        """Have all participants do a step, one after the other; those for whom no time is left are not waited for.
+        """Run a step on all participants in order. After the time limit they are started without waiting.
 
-        What the role has left behind ends at the same time: a hook that hangs must not keep a service running.
+        ``after_passive`` runs in parallel: a hanging hook must not keep a service running.
         """
         together = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
         alone_s = ALONE_MOST_S if together else limit_s
@@ -235,7 +235,7 @@ class Orchestrator:
         return lane.begin(work)
 
     def _free_lanes(self) -> None:
-        """The role goes: a participant that is still busy with an earlier step ends at once what it has begun."""
+        """On losing the role, abort participants that are still busy with an earlier step."""
         for lane in self._lanes:
             if lane.busy:
                 threading.Thread(target=self._stop, args=(lane,), daemon=True).start()

@@ -1,4 +1,4 @@
-"""A participant follows the role: its interface, and the transition that it is told of.
+"""The interface of a participant: a component that starts and stops with the role.
 
 Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
 :meth:`Participant.after_active`. A hand-over on request: :meth:`Participant.before_passive`; last writes; addresses
@@ -18,7 +18,7 @@ from typing import Any, Protocol, runtime_checkable
 
 
 class Stage(StrEnum):
-    """Where a gateway is on its way from one role to the other; names are those of the steps that lead there."""
+    """A stage of a role change. Its value is the name of the step that leads to it."""
 
     BEFORE_ACTIVE = "before_active"
     ACTIVE = "after_active"
@@ -42,7 +42,7 @@ class Participant(Protocol):
     name: str
 
     def configure(self, setup: Mapping[str, Any]) -> None:
-        """Take its own part of the set-up, empty if there is nothing to do; called again when it changes, at any stage.
+        """Apply the participant's configuration; empty: nothing to do. Called on each change, at any stage.
 
         :raises ClusterError: it cannot be used.
         """
@@ -67,47 +67,41 @@ class Participant(Protocol):
         """
 
     def tick(self, now_s: float) -> None:
-        """About every 0.5 s while it has no step to do: compare what runs with what should.
+        """Reconcile the actual with the wanted state. Called about every 0.5 s between steps.
 
         :param now_s: boot time, s.
         """
 
     def status(self) -> dict[str, Any]:
-        """Return what people are shown. Must not wait.
-
-        An entry ``alarms`` is a list of ``key``, ``severity`` (``warning`` or ``critical``), ``text``, ``remedy``.
-        """
+        """Return the status without blocking. The entry ``alarms`` is a list of :meth:`Alarm.as_dict`."""
 
 
 @runtime_checkable
 class Exclusive(Protocol):
-    """A participant of which there must never be two: it ends first, whatever time the others take."""
+    """A participant that must never run on both gateways. It is stopped first."""
 
     exclusive: bool
 
 
 @runtime_checkable
 class Commanded(Protocol):
-    """A participant to which operators can say something."""
+    """A participant that accepts operators' commands."""
 
     def command(self, **wish: Any) -> None:
-        """Do it, from any thread.
+        """Run a command, on any thread.
 
-        :raises ClusterError: it cannot be.
+        :raises ClusterError: it is refused.
         """
-
-
-# What participants are told of a change of role.
 
 
 @dataclass
 class Transition:
-    """The agent's last word; kept up to date by the process, read by whoever passes it on.
+    """The latest role change, as the agent reported it. The worker updates it; participants read it.
 
-    :param reason: why the role changes, in words.
-    :param term: number of the reign that begins or ends.
-    :param released: no other gateway can still run what belongs to the active one only.
-    :param at: when the agent first said so, boot time in s.
+    :param reason: why the role changes, as text.
+    :param term: the term that begins or ends.
+    :param released: the peer has certainly stopped its active-only services.
+    :param at: when the agent first reported it, boot time in s.
     """
 
     reason: str = ""

@@ -20,11 +20,8 @@ from .config import GuestCheck, ServicesConfig
 _PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
 #: The cables between the gateways, in the order in which they are used.
 CABLES = ("sync", "backup")
-#: The agent may be silent for this part of a lease before what runs on one gateway only ends by itself.
+#: The fraction of a lease for which the agent may be silent before the worker stops active-only services.
 BOUND_LEASES = 0.75
-
-
-# What the participants *conntrack* and *passive_internet* are told (see :mod:`.participant_config`).
 
 
 def links(cluster: Cluster) -> list[dict[str, str]]:
@@ -75,10 +72,11 @@ def conntrack_setup(cluster: Cluster) -> dict[str, Any] | None:
     return {
         "program": program,
         "directory": str(_directory(cluster)),
-        "links": [one for one in cables if one["port"] not in avoided] or cables,
+        "links": [cable for cable in cables if cable["port"] not in avoided] or cables,
         "lease_s": settings.advanced.lease_s,
         "shared": sorted(
-            {str(one.address.ip) for one in settings.virtual_ips} | {str(one.address.ip) for one in settings.networks}
+            {str(vip.address.ip) for vip in settings.virtual_ips}
+            | {str(network.address.ip) for network in settings.networks}
         ),
     }
 
@@ -139,23 +137,23 @@ def _read(text: str) -> ServicesConfig:
 
 def _services(cluster: Cluster) -> Part | None:
     services = stated_by(cluster).services
-    setup = {"owner": cluster.config.state_dir, "services": [asdict(one) for one in services]}
-    active = [one for one in services if one.runs_on == "active"]
-    awaited = any(one.when == "before" for one in active) or any(one.refresh for one in services)
+    setup = {"owner": cluster.config.state_dir, "services": [asdict(service) for service in services]}
+    active = [service for service in services if service.runs_on == "active"]
+    awaited = any(service.when == "before" for service in active) or any(service.refresh for service in services)
     return Part(setup, awaited, bool(active)) if services else None
 
 
 def _hooks(cluster: Cluster) -> Part | None:
     stated = stated_by(cluster)
-    hooks = [asdict(one) for one in stated.hooks]
+    hooks = [asdict(hook) for hook in stated.hooks]
     setup = {"owner": cluster.config.state_dir, "hooks": hooks, "runner": list(stated.runner)}
-    steps = {one.step for one in stated.hooks}
+    steps = {hook.step for hook in stated.hooks}
     return Part(setup, "before_active" in steps, "before_passive" in steps) if hooks else None
 
 
 def _checks(cluster: Cluster) -> Part | None:
     stated = stated_by(cluster)
-    checks = [asdict(one) for one in stated.checks]
+    checks = [asdict(check) for check in stated.checks]
     setup = {"owner": cluster.config.state_dir, "checks": checks, "runner": list(stated.runner)}
     return Part(setup) if checks else None
 
@@ -164,28 +162,35 @@ def _guest_checks(cluster: Cluster) -> Part | None:
     if not (checks := stated_by(cluster).guest_checks):
         return None
     settings = cluster.require_heads().applied.settings
-    return Part({"checks": [_placed(one, settings) for one in checks]})
+    return Part({"checks": [_placed(check, settings) for check in checks]})
 
 
 def _placed(check: GuestCheck, settings: Settings) -> dict[str, Any]:
     """Return a check with the address that guests use on its port, and the device that has it."""
-    virtual = [one for one in settings.virtual_ips if one.port == check.port]
-    shared = [one.address for one in settings.networks if one.port == check.port] + [one.address for one in virtual]
-    fitting = (str(one.ip) for one in shared if (one.version == 6) is check.ipv6 and not one.is_link_local)
-    device = device_name(check.port) if any(one.virtual_mac for one in virtual) else check.port
+    virtual = [vip for vip in settings.virtual_ips if vip.port == check.port]
+    shared = [network.address for network in settings.networks if network.port == check.port] + [
+        vip.address for vip in virtual
+    ]
+    fitting = (
+        str(address.ip) for address in shared if (address.version == 6) is check.ipv6 and not address.is_link_local
+    )
+    device = device_name(check.port) if any(vip.virtual_mac for vip in virtual) else check.port
     return {"check": asdict(check), "address": next(fitting, ""), "device": device}
 
 
 def checks_that_move(cluster: Cluster) -> tuple[str, ...]:
     """Return the names of the checks that may move the role, in an order that is the same on both gateways."""
     stated = stated_by(cluster)
-    return (*(one.name for one in stated.checks if one.moves_role), *(one.name for one in stated.guest_checks))
+    return (
+        *(check.name for check in stated.checks if check.moves_role),
+        *(check.name for check in stated.guest_checks),
+    )
 
 
-#: By the participant's name: what it is told while this gateway is in a cluster; None: there is nothing for it to do.
-#: Called every two seconds; ``cluster.require_heads().applied.settings`` are the settings in force.
+#: Builds each participant's configuration, by name; None: it has nothing to do. Called every two seconds while this
+#: gateway is in a cluster.
 PARTS: Mapping[str, Callable[[Cluster], Part | None]] = {
-    # Addresses do not wait for a commit; a hand-over waits until the other gateway is told of no more ends.
+    # Addresses do not wait for a commit. A handover waits until connection ends are no longer replicated.
     "conntrack": lambda cluster: Part(setup, before_passive=True) if (setup := conntrack_setup(cluster)) else None,
     "passive_internet": lambda cluster: Part(setup) if (setup := passive_internet_setup(cluster)) else None,
     "files": _files,

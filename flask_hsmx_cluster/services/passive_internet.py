@@ -1,8 +1,7 @@
-"""A passive gateway's own way out, through the active one: for its updates, its licence, its clock.
+"""Internet access for the passive gateway through the active one: for updates, licence and clock.
 
-Where the address of the WAN is shared, the passive gateway has none there. While it is passive it has a default route
-over the sync link, of a metric at which any other one goes first. The active gateway translates what comes from the
-other one's address on that link, and nothing else goes this way: no guest's packet enters or leaves the link.
+If the WAN address is shared, the passive gateway has none. It gets a default route of lowest priority over the sync
+link. The active gateway masquerades only the peer's link address. No guest's packet crosses the link.
 """
 
 from __future__ import annotations
@@ -24,17 +23,17 @@ from ..linux.nftables import Address, checked_address, checked_port, run
 log = logging.getLogger(__name__)
 
 TABLE = "hsmx_passive_internet"
-#: Any other default route goes first. The number tells ours (``ip route show proto 73``).
+#: Any other default route takes precedence. The protocol identifies ours (``ip route show proto 73``).
 METRIC, PROTOCOL = "20000", "73"
-#: How often route and packet rules are set again, and the outside is looked at, s; again sooner when it failed.
-_MEND_EVERY_S, _LOOK_EVERY_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
-#: The outside has to answer within, s.
+#: Periods, s: restoring route and rules; probing the target; probing it after a failure.
+_RECONCILE_EVERY_S, _LOOK_EVERY_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
+#: Timeout of the probe, s.
 _ANSWER_S = 5.0
 
 
 @dataclass(frozen=True)
 class PassiveInternetConfig:
-    """What the way out needs to know.
+    """The configuration of the participant *passive_internet*.
 
     :param marker: a file that is there while anything of ours may be in the kernel.
     :param target: host and port that the passive gateway has to reach.
@@ -48,9 +47,9 @@ class PassiveInternetConfig:
 
     @classmethod
     def parsed(cls, setup: Mapping[str, Any]) -> PassiveInternetConfig:
-        """Return what the agent has sent.
+        """Validate the configuration from the agent.
 
-        :raises ClusterError: something in it is not what it should be.
+        :raises ClusterError: a value is invalid.
         """
         host, _, port = str(setup["target"]).rpartition(":")
         link = setup["link"]
@@ -90,8 +89,7 @@ def rules(setup: PassiveInternetConfig, active: bool) -> str:
 
 
 class PassiveInternet:
-    """The participant. Its set-up is described at :class:`PassiveInternetConfig`; with a marker alone what is left is
-    removed."""
+    """The participant. A configuration with only a marker removes leftover routes and rules."""
 
     name = "passive_internet"
 
@@ -101,7 +99,7 @@ class PassiveInternet:
         self._lock = threading.Lock()  # stop_now comes from another thread
         self._stopped = False
         self._looking: threading.Thread | None = None
-        self._next_mend_s = self._next_look_s = 0.0
+        self._next_reconcile_s = self._next_look_s = 0.0
         self._seen: dict[str, Any] = {}
 
     def configure(self, setup: Mapping[str, Any]) -> None:
@@ -109,7 +107,7 @@ class PassiveInternet:
         if self._setup is not None and wanted != self._setup:
             self._remove(self._setup.family[0])
         self._setup, self._seen = wanted, {}
-        self._next_mend_s = self._next_look_s = 0.0
+        self._next_reconcile_s = self._next_look_s = 0.0
         if wanted is not None:
             wanted.marker.touch()
         elif setup:
@@ -118,14 +116,14 @@ class PassiveInternet:
             Path(setup["marker"]).unlink(missing_ok=True)
 
     def before_active(self) -> None:
-        """From now on the way out is this gateway's own."""
+        """Stop routing through the peer."""
         with self._lock:
             self._stopped, self._active = False, True
         if self._setup is not None:
             self._remove(self._setup.family[0])
 
     def after_active(self) -> None:
-        self._mend()
+        self._reconcile()
 
     def before_passive(self) -> None:
         pass
@@ -134,7 +132,7 @@ class PassiveInternet:
         with self._lock:
             self._stopped, self._active = False, False
         self._next_look_s = 0.0
-        self._mend()
+        self._reconcile()
 
     def stop_now(self) -> None:
         with self._lock:
@@ -145,12 +143,12 @@ class PassiveInternet:
     def tick(self, now_s: float) -> None:
         if self._setup is None or self._active is None:
             return
-        if now_s >= self._next_mend_s:
-            self._next_mend_s = now_s + _MEND_EVERY_S
-            self._mend()
+        if now_s >= self._next_reconcile_s:
+            self._next_reconcile_s = now_s + _RECONCILE_EVERY_S
+            self._reconcile()
         if not self._active and now_s >= self._next_look_s and (self._looking is None or not self._looking.is_alive()):
             self._next_look_s = now_s + (_LOOK_AGAIN_S if self._seen.get("state") == "unreachable" else _LOOK_EVERY_S)
-            # Of its own: names and answers may take longer than a change of the role may wait.
+            # On its own thread: name resolution and the probe must not delay a role change.
             self._looking = threading.Thread(target=self._look, args=(self._setup,), name="outside", daemon=True)
             self._looking.start()
 
@@ -167,8 +165,8 @@ class PassiveInternet:
 
     # -- route and packet rules -----------------------------------------------------------------------------------
 
-    def _mend(self) -> None:
-        """Set what the role demands; what is right stays."""
+    def _reconcile(self) -> None:
+        """Set the route and rules for the role. Idempotent."""
         with self._lock:
             if self._setup is None or self._stopped or self._active is None:
                 return
@@ -181,7 +179,7 @@ class PassiveInternet:
                 )  # fmt: skip
 
     def _remove(self, family: str) -> None:
-        """Remove route and packet rules, each even where the other one fails."""
+        """Remove the rules and the route, even if one removal fails."""
         try:
             nftables.replace_table(TABLE, "")
         finally:

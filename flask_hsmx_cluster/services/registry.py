@@ -1,4 +1,4 @@
-"""Which participants there are: the one place where they are plugged in.
+"""The list of participants.
 
 A participant gets its set-up from the agent: a function under the same name in ``PARTS`` of
 :mod:`.participant_config`.
@@ -18,7 +18,7 @@ from .passive_internet import PassiveInternet
 
 
 def participants(situation: Transition) -> list[Participant]:
-    """Return all of them, in the order in which they become active; a hand-over is the other way round."""
+    """Return the participants in activation order. A handover stops them in reverse."""
     runner = Runner()
     return [
         PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(situation), FirmwareServices(),

@@ -1,7 +1,7 @@
-"""Programs of the firmware: started without a shell, limited in time, and gone when the process that started them is.
+"""Runs the firmware's programs without a shell and with time limits.
 
-Each is in a session of its own. One that is *tied* dies with the thread that started it (``PR_SET_PDEATHSIG``). All
-carry a mark, by which what they have left behind is found, even if this process was killed.
+Each program has its own session. A *tied* one dies with the thread that started it (``PR_SET_PDEATHSIG``). All carry a
+mark that identifies their leftover processes, even after this process was killed.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from ..errors import ClusterError
 from ..linux import file_io
 from ..linux.clock import boot_time_s
 
-#: The mark: a variable that says for whom and what a program runs.
+#: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
 #: Characters of a program's last line that are shown.
 SAID_MOST = 200
 #: Bytes that a program may print while its output is kept; it cannot write more than that.
 OUTPUT_MOST = 1024 * 1024
-#: util-linux's: what must be set between fork and exec, where threads allow nothing of ours.
+#: Options of setpriv. A threaded process cannot safely run Python between fork and exec.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
 
@@ -62,7 +62,7 @@ class Program:
                 stdout=self._output, stderr=self._output, start_new_session=True,
                 env={**os.environ, MARK: mark, **(environment or {})}, pass_fds=pass_fds,
             )  # fmt: skip
-        except (OSError, ValueError) as error:  # among them a sign that no argument can have
+        except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
             self._close()
             why = error.strerror if isinstance(error, OSError) else type(error).__name__
             raise CommandFailed(f"{argv[0]} cannot be started: {why}.", "Is it installed?") from None
@@ -98,8 +98,8 @@ class Program:
             raise CommandFailed(f"{self.argv[0]} {how}{self._said and ': '}{self._said}.", "Try it by hand.")
 
     def _close(self) -> None:
-        """It has ended: of its output the last line is kept."""
-        output, self._output = self._output, None  # of two that wait for it one keeps it
+        """Keep the last line of the output after the program has ended."""
+        output, self._output = self._output, None  # only one of two waiting threads gets it
         if output is not None:
             with output:
                 output.seek(0)
@@ -115,25 +115,25 @@ class Program:
 
 
 def _bounded_file() -> FileIO:
-    """Return a file in memory that cannot grow, for the output: what a program leaves behind may print for ever."""
+    """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
     return FileIO(file_io.create("output", size=OUTPUT_MOST), "r+")
 
 
 def end(programs: Sequence[Program], limit_s: float) -> None:
-    """End programs: all are asked at the same time, and those that are left after a while are killed."""
-    for one in programs:
-        one.send(signal.SIGTERM)
+    """Send SIGTERM to all programs, and kill those that outlast the limit."""
+    for program in programs:
+        program.send(signal.SIGTERM)
     deadline = boot_time_s() + limit_s
-    for one in programs:
+    for program in programs:
         with contextlib.suppress(CommandFailed):
-            one.wait(deadline - boot_time_s())
+            program.wait(deadline - boot_time_s())
 
 
 def end_left_behind(*marks: str) -> int:
     """Kill every process that carries one of these marks, and return how many there were."""
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
-    for _look in range(2):  # one that is just becoming another program shows no environment for a moment
+    for _look in range(2):  # during exec a process briefly shows no environment
         for directory in Path("/proc").iterdir():
             with contextlib.suppress(OSError):
                 if directory.name.isdigit() and wanted & set((directory / "environ").read_bytes().split(b"\0")):

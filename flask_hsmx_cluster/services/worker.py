@@ -1,8 +1,7 @@
-"""The process of what follows the role: takes stages from the agent, and ends what must run on one gateway only as soon
-as the agent is dead or silent.
+"""The services worker: follows the agent's stages, and stops active-only services if the agent is dead or silent.
 
-On the prompt line the agent says at which stage it is, at each change and with each renewal of its addresses' lease.
-If it says nothing for ``bound_s``, which is shorter than the lease, the other gateway may soon be active.
+The agent sends its stage on the prompt socket at each change and each renewal of the address lease. After a silence of
+``bound_s``, which is shorter than the lease, the peer may soon be active.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from .registry import participants
 log = logging.getLogger(__name__)
 #: Without a set-up the agent may be silent this long, s.
 BOUND_S = 1.5
-#: What is under way when the agent ends as a passive gateway has this long, s; less than the agent's patience.
+#: Time for running steps when a passive agent stops, s; less than the agent waits.
 SETTLE_S = 1.0
-#: What fails between changes of the role is told this often at most, s: a program's words may differ each time.
+#: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
 SAY_EVERY_S = 600.0
 
 
@@ -39,15 +38,15 @@ class ServicesWorker:
     def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
         self._prompt, self._patient = prompt, patient
         self._situation = Transition()
-        self._conductor = Orchestrator(participants(self._situation), self._failed, self._reached)
+        self._orchestrator = Orchestrator(participants(self._situation), self._failed, self._reached)
         self._bound_s = BOUND_S
         self._heard_at = boot_time_s()
-        self._said: dict[str, tuple[str, float]] = {}  # by participant: what failed last, and when that was told
+        self._said: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
         self._bound_changed = threading.Event()
         self._ending = threading.RLock()
 
     def run(self) -> None:
-        """Serve both lines until the agent has closed the prompt one; :meth:`end` is due then."""
+        """Serve both sockets until the agent closes the prompt one. Call :meth:`end` afterwards."""
         threading.Thread(target=self._serve_patient, name="patient", daemon=True).start()
         threading.Thread(target=self._watch, name="watch", daemon=True).start()
         turn = None
@@ -55,15 +54,15 @@ class ServicesWorker:
             # When the agent sent it counts, not when this process came to read it.
             self._heard_at = max(self._heard_at, message["at"])
             if boot_time_s() - self._heard_at < self._bound_s:
-                told = message["arguments"]
-                self._situation.reason, self._situation.term = told["reason"], told["term"]
-                self._situation.released = told["released"]
-                if told["turn"] != turn:  # each sign of life repeats it
-                    turn, self._situation.at = told["turn"], message["at"]
-                self._conductor.want(Stage(told["stage"]), told["turn"])
+                request = message["arguments"]
+                self._situation.reason, self._situation.term = request["reason"], request["term"]
+                self._situation.released = request["released"]
+                if request["turn"] != turn:  # each keep-alive repeats the turn
+                    turn, self._situation.at = request["turn"], message["at"]
+                self._orchestrator.want(Stage(request["stage"]), request["turn"])
 
     def _watch(self) -> None:
-        """End what must run on one gateway only when the agent has been silent for too long."""
+        """Stop active-only services when the agent has been silent for too long."""
         sure = False
         while True:
             silent_s = boot_time_s() - self._heard_at
@@ -75,15 +74,15 @@ class ServicesWorker:
                 sure = True  # unless this process was late, and not the agent
                 time.sleep(0.005)
             else:
-                if self._conductor.stop_now():
+                if self._orchestrator.stop_now():
                     log.warning("The agent is silent: what runs on one gateway only was ended after %.1f s", silent_s)
                 time.sleep(0.1)
 
     def end(self) -> None:
-        """End what must run on one gateway only, and this process."""
-        with self._ending:  # both lines end, and each has its thread
-            if not self._conductor.stop_now():
-                self._conductor.settle(SETTLE_S)  # the agent was asked to stop: what comes last is under way still
+        """Stop active-only services and exit."""
+        with self._ending:  # the threads of both sockets call this
+            if not self._orchestrator.stop_now():
+                self._orchestrator.settle(SETTLE_S)  # orderly shutdown: the last step is still running
             os._exit(0)
 
     def _serve_patient(self) -> None:
@@ -98,12 +97,12 @@ class ServicesWorker:
                     setup = message["arguments"]["setup"]
                     self._bound_s = float(setup["bound_s"])
                     self._bound_changed.set()
-                    self._conductor.configure(setup["participants"])
+                    self._orchestrator.configure(setup["participants"])
                     return {"ok": True, "result": {}}
                 case "look":
-                    return {"ok": True, "result": self._conductor.status()}
+                    return {"ok": True, "result": self._orchestrator.status()}
                 case "command":
-                    self._conductor.command(**message["arguments"])
+                    self._orchestrator.command(**message["arguments"])
                     return {"ok": True, "result": {}}
                 case verb:
                     raise ClusterError(f"There is no verb {verb}.")
@@ -125,15 +124,15 @@ class ServicesWorker:
         self._tell(event="reached", stage=stage.value, turn=turn)
 
     def _tell(self, **message: Any) -> None:
-        with contextlib.suppress(OSError):  # the agent has gone: whoever reads notices
+        with contextlib.suppress(OSError):  # the agent has gone; the reading thread notices
             self._prompt.write(message)
 
 
 def main() -> None:
     process = ServicesWorker(*lines_to_agent())
-    # The agent ends this process by SIGTERM: nothing is left that runs on one gateway only.
+    # The agent stops this process with SIGTERM.
     signal.signal(signal.SIGTERM, lambda *_: process.end())
     try:
         process.run()
-    finally:  # whatever happened: nothing outlives it that runs on one gateway only
+    finally:  # no active-only service may outlive this process
         process.end()

@@ -227,7 +227,7 @@ class FuzzPair:
             ("incarnations", len(exchange._incarnations), 1),
             ("requests", len(exchange._receiver._seen) if exchange._receiver else 0, MAX_REMEMBERED),
             ("news", len(notifier._taken), TAKEN_MOST),
-            ("alarms", len(notifier._told[2]) if notifier._told else 0, MOST_TOLD),
+            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MOST_TOLD),
             ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
             ("forebears", len(heads.lineage) if heads else 0, MAX_LINEAGE),
         ):
