@@ -115,7 +115,7 @@ _ID = integer(1, 2**62)
 _IDS = array(_ID, 1, 1000)
 _NODE = text(32).optional(description="A gateway's id; empty: this one.")
 _TABLE = text(200).optional(description="schema.table; empty: all.")
-_BATCH = matching("^([0-9a-f]{32})?$").optional(description="Of one rejoin; empty: all.")
+_BATCH = matching("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$").optional(description="Of one rejoin; empty: all.")
 _STATE = choice("", "kept", "reapplied", "discarded").optional()
 _ROW_LIMIT = integer(1, MOST_ROWS).optional(default=50)
 ROW_FILTER = {"node": _NODE, "table": _TABLE, "batch": _BATCH, "state": _STATE}

@@ -391,3 +391,9 @@ def test_an_answer_that_no_caller_would_read_to_its_end_is_refused(server: Contr
         client(server).call("status")
     service.status = lambda: {"text": "x" * (MAX_LINE // 2)}  # type: ignore[attr-defined]
     assert len(client(server).call("status")["text"]) == MAX_LINE // 2
+
+
+@pytest.mark.parametrize("verb", ["quarantine", "sweep"])
+def test_a_batch_is_named_as_postgresql_writes_it(verb):
+    batch = VERBS[verb].arguments["batch"]
+    assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e") and batch.fits("0f" * 16) and not batch.fits("0f-")
