@@ -30,6 +30,7 @@ from .errors import (
     Replaced,
     RequestRefused,
 )
+from .sentence import restored
 from .verbs import MAX_LINE, MAX_MAINTENANCE_S, VERBS, Verb
 
 __all__ = [
@@ -137,6 +138,7 @@ def result_from_dict(data: Any) -> dict[str, Any]:
     :raises ValueError: the answer is malformed.
     """
     try:
+        data = restored(data, data.get("sentences"))
         if data["ok"]:
             result: dict[str, Any] = data["result"]
             if not isinstance(result, dict):

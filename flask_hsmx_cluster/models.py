@@ -6,7 +6,7 @@ revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revis
 
 from __future__ import annotations
 
-from sqlalchemy import CheckConstraint, ForeignKey, LargeBinary, String
+from sqlalchemy import CheckConstraint, Column, ForeignKey, Integer, LargeBinary, MetaData, String, Table
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
@@ -437,3 +437,12 @@ class EventEvidence(Base):
     event: Mapped[int] = mapped_column(ForeignKey(Event.id, ondelete="CASCADE"), primary_key=True)
     position: Mapped[int] = mapped_column(primary_key=True)
     text: Mapped[str] = mapped_column(String(500))
+
+
+#: The keys and values of events' sentences, as JSON. The table is optional and made at its first use, outside of the
+#: schema's version: an older agent still opens the store, and an agent on a full disk still starts.
+EVENT_SENTENCES = Table(
+    "event_sentences", MetaData(),
+    Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
+    Column("sentences", String, nullable=False),
+)  # fmt: skip

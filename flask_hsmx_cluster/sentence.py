@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from typing import Any, SupportsIndex
 
 _PLACEHOLDER = re.compile(r"%(?:\((\w+)\)s|%)")
-#: Keys beyond this many characters of JSON are left out of a message; its sentences then stay English.
-MAX_KEYS_SIZE = 100_000
+#: Keys are left out of a message that they would make longer than this, bytes: no limit of its readers is reached.
+MAX_SIZE = 500_000
 #: Sentences nest this deep at most, and JSON is searched this deep for them.
 MAX_DEPTH = 8
 
@@ -60,8 +60,8 @@ def keys_in(data: object) -> dict[str, Any]:
 
 def with_keys(message: dict[str, Any]) -> dict[str, Any]:
     """Return a message with the keys of its sentences, ready for JSON."""
-    keys = keys_in(message)
-    return {**message, "sentences": keys} if keys and len(json.dumps(keys)) <= MAX_KEYS_SIZE else message
+    keyed = {**message, "sentences": keys_in(message)}
+    return keyed if keyed["sentences"] and len(json.dumps(keyed)) <= MAX_SIZE else message
 
 
 def restored(data: Any, keys: object) -> Any:

@@ -17,6 +17,7 @@ from typing import Any
 
 from . import logs
 from .errors import ClusterError
+from .sentence import with_keys
 
 log = logging.getLogger(__name__)
 #: Descriptors of the two sockets and the log level, in a worker's environment.
@@ -50,7 +51,7 @@ class AgentSocket:
 
     def write(self, message: dict[str, Any]) -> None:
         """Send a message; in place of an answer that is too long for the agent, why there is none."""
-        line = json.dumps(message, default=str).encode()
+        line = json.dumps(with_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))
             why = ClusterError("The answer is too long.", "Ask for less.")

@@ -24,6 +24,7 @@ from ..control import read_json
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..heartbeat.selector import LoopEnded
 from ..linux.clock import boot_time_s
+from ..sentence import with_keys
 from ..verbs import MAX_LINE, VERBS
 from .api import AgentAPI
 from .config import AgentConfig
@@ -298,7 +299,7 @@ def _uid_of(connection: socket.socket) -> int:
 
 
 def _send(connection: socket.socket, answer: dict[str, Any]) -> None:
-    line = json.dumps(answer).encode() + b"\n"
+    line = json.dumps(with_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # its caller would read no further
         error = RequestRefused("The answer is too long.", "Ask for less; see the agent's log.")
         log.error("An answer of %d bytes was not sent", len(line))

@@ -39,6 +39,7 @@ from ..preflight.checks import EchoWindow, Facts, Report, routes_between
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
 from ..replication.preflight import DatabaseFacts, GatewayData
+from ..sentence import with_keys
 from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
 from ..settings.revisions import Heads
@@ -234,7 +235,7 @@ class Creator:
             log.exception("A step of forming failed")
             refused = RequestRefused("The other gateway failed to carry out the request.", "See its agent's log.")
             answer = {"ok": False, "error": refused.as_dict()}
-        return json.dumps(answer).encode()
+        return json.dumps(with_keys(answer)).encode()
 
     def _introduce(self, joiner: str, arguments: Json) -> Json:
         facts = Facts.from_dict(arguments["facts"])

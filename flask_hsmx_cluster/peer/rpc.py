@@ -35,6 +35,7 @@ from ..control import MAX_MESSAGE, read_json, result_from_dict
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat.topology import Key
 from ..preflight.checks import routes_between
+from ..sentence import with_keys
 from ..settings.model import Settings
 from ..settings.revisions import Heads
 from ..settings.values import Json, read
@@ -377,7 +378,7 @@ class PeerRPC:
         if request.stale:
             return receiver.seal_challenge(request)
         result = self._envelope(self._carry_out(request, address))
-        answer = receiver.seal_answer(request, json.dumps(result).encode())
+        answer = receiver.seal_answer(request, json.dumps(with_keys(result)).encode())
         self._answered.append((data, address, answer))
         return answer
 

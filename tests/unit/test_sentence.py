@@ -2,11 +2,14 @@
 
 import copy
 import json
+import sqlite3
+from contextlib import closing
 
 import pytest
 
-from flask_hsmx_cluster.errors import ChecksFailed, Finding
-from flask_hsmx_cluster.sentence import MAX_DEPTH, MAX_KEYS_SIZE, Sentence, keys_in, restored, with_keys
+from flask_hsmx_cluster import models
+from flask_hsmx_cluster.errors import ChecksFailed, Finding, RequestRefused
+from flask_hsmx_cluster.sentence import MAX_DEPTH, MAX_SIZE, Sentence, keys_in, restored, with_keys
 
 CAUSE = Sentence("%(port)s loses %(share)s %% of its frames", port="100%(port)s", share=20)
 TEXT = Sentence("Not ready: %(why)s.", why=CAUSE)
@@ -45,5 +48,33 @@ def test_nesting_is_bounded():
 
 
 def test_too_many_keys_stay_at_home():
-    message = {"text": Sentence("Row %(row)s", row="x" * MAX_KEYS_SIZE)}
+    message = {"text": Sentence("Row %(row)s", row="x" * MAX_SIZE)}
     assert with_keys(message) == message
+
+
+def test_a_refusal_of_the_peer_arrives_with_its_key(world, monkeypatch):
+    def refuse(_action):
+        raise RequestRefused(TEXT)
+
+    monkeypatch.setattr(world.a.hot, "request", refuse)
+    with pytest.raises(RequestRefused) as refused:
+        world.b.service.failover()
+    assert keys_in(refused.value.message) == keys_in(TEXT)
+
+
+def test_stored_events_keep_their_keys_until_they_are_forgotten(world, monkeypatch):
+    monkeypatch.setattr(models, "MAX_EVENTS", 2)
+    for _ in range(3):
+        world.a.store.record("peer_lost", "warning", TEXT, [CAUSE])
+    event = world.a.store.events(1)[0]
+    assert (event["text"].key, event["evidence"][0].key) == (TEXT.key, CAUSE.key)
+    with closing(sqlite3.connect(world.a.store.path)) as database:
+        assert database.execute("SELECT count(*) FROM event_sentences").fetchone() == (2,)
+
+
+@pytest.mark.parametrize("damage", ["DROP TABLE event_sentences", "UPDATE event_sentences SET sentences = '{'"])
+def test_stored_events_stay_readable_without_their_keys(world, damage):
+    world.a.store.record("peer_lost", "warning", TEXT)
+    with closing(sqlite3.connect(world.a.store.path)) as database, database:
+        database.execute(damage)
+    assert world.a.store.events(1)[0]["text"] == TEXT

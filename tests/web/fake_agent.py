@@ -18,6 +18,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, 
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import Peer, peers_of, services
 from flask_hsmx_cluster.firewall.rules import rules as rules_for
+from flask_hsmx_cluster.sentence import with_keys
 from flask_hsmx_cluster.settings import model as settings
 from flask_hsmx_cluster.settings import rules
 
@@ -394,7 +395,7 @@ class FakeAgent:
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                self.wfile.write(json.dumps(agent.answer(self.rfile.readline())).encode() + b"\n")
+                self.wfile.write(json.dumps(with_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
 
         class Server(socketserver.ThreadingUnixStreamServer):
             daemon_threads = True

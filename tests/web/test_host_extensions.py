@@ -14,6 +14,7 @@ from flask_sqlalchemy import SQLAlchemy
 from jinja2 import DictLoader
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.sentence import Sentence
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
@@ -75,6 +76,28 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
         "%(num)d guests", 2) }}{% block head %}{% endblock %}{% block content %}{% endblock %}"""})
     for language, text in (("de", "Abmelden, 2 Gäste"), ("en", "Log out, 2 guests")):
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
+
+
+def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
+    from babel.messages import Catalog
+    from babel.messages.mofile import write_mo
+
+    text = Sentence("Not ready: %(why)s", why=Sentence("%(port)s is down", port="<lan0>"))
+    formed.alarms = [{"key": "port", "severity": "warning", "text": text, "remedy": "Plug it in.", "since_s": 1}]
+    catalog = Catalog("de")
+    catalog.add("Not ready: %(why)s", "Nicht bereit: %(why)s")
+    catalog.add("%(port)s is down", "%(port)s ist aus")
+    catalog.add("Plug it in.", "Bitte einstecken.")
+    (folder := tmp_path / "de/LC_MESSAGES").mkdir(parents=True)
+    with (folder / "messages.mo").open("wb") as file:
+        write_mo(file, catalog)
+    app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path))
+    app.jinja_options = {}
+    with_babel(app)
+    page, rest = (app.test_client().get(PREFIX + path, headers={"Accept-Language": "de"})
+                  for path in ("/", "/api/status"))
+    assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text and "Bitte einstecken." in page.text
+    assert rest.json["alarms"] == formed.alarms and "sentences" not in rest.json
 
 
 def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:

@@ -1,18 +1,21 @@
-"""Settings revisions, renewals and terms as rows of the node store."""
+"""Settings revisions, renewals, terms and events as rows of the node store."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import fields
 from itertools import product
 from typing import TypeVar
 
-from sqlalchemy import delete
+from sqlalchemy import delete, insert, inspect, select
 from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
 from ...decision.model import MOST_TERM
 from ...renewal.guide import Guide
+from ...sentence import keys_in, restored
 from ...settings.model import Settings
 from ...settings.revisions import Revision
 from ...settings.values import Json, read, write
@@ -131,3 +134,22 @@ class TermStore(GuideStore):
         row = session.get(m.ReservedTerm, 1)
         if row is not None and row.counter > MANY_TERMS:
             row.counter = 0
+
+
+def store_sentences(session: Session, event: int, texts: Sequence[str]) -> None:
+    """Store the keys and values of an event's sentences."""
+    if keys := keys_in(texts):
+        m.EVENT_SENTENCES.create(session.connection(), checkfirst=True)
+        session.execute(insert(m.EVENT_SENTENCES).values(event=event, sentences=json.dumps(keys)))
+
+
+def events_from(session: Session, rows: Sequence[m.Event]) -> list[Json]:
+    """Return events, given newest first, as the verb ``events`` shows them."""
+    events = {row.id: {"id": row.id, "at": row.at, "kind": row.kind, "severity": row.severity, "text": row.text,
+                       "evidence": [item.text for item in row.evidence], "node": row.node} for row in rows}  # fmt: skip
+    table = m.EVENT_SENTENCES
+    if rows and inspect(session.connection()).has_table(table.name):
+        for event, keys in session.execute(select(table).where(table.c.event.between(rows[-1].id, rows[0].id))):
+            with suppress(KeyError, TypeError, ValueError):  # the English text is enough
+                events[event] = restored(events[event], json.loads(keys))
+    return list(events.values())

@@ -28,7 +28,7 @@ from ...settings.revisions import Heads, Revision, RevisionRefused
 from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
-from .records import TermStore, revision_from_row, revision_row
+from .records import TermStore, events_from, revision_from_row, revision_row, store_sentences
 from .sqlite import StoreError, damaged
 
 log = logging.getLogger(__name__)
@@ -506,6 +506,7 @@ class NodeStore(TermStore):
             with self._session() as session:
                 session.add(row)
                 session.flush()
+                store_sentences(session, row.id, [row.text, *(item.text for item in row.evidence)])
                 session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
             self.recorded += 1
         except StoreError as error:
@@ -519,18 +520,7 @@ class NodeStore(TermStore):
         if before is not None:
             query = query.where(m.Event.id < before)
         with self._session() as session:
-            return [
-                {
-                    "id": row.id,
-                    "at": row.at,
-                    "kind": row.kind,
-                    "severity": row.severity,
-                    "text": row.text,
-                    "evidence": [item.text for item in row.evidence],
-                    "node": row.node,
-                }
-                for row in session.scalars(query)
-            ]
+            return events_from(session, session.scalars(query).all())
 
     def event_count(self) -> int:
         """Return how many events are kept."""
