@@ -117,7 +117,7 @@ def run(config: AgentConfig) -> None:
         store = NodeStore.open(config)
         store.demand_sound()
     except StoreError as error:
-        run_damaged(config, error)
+        run_recovery_mode(config, error)
         return
     clerk = StoreWriter(store)
     jobs = Jobs()
@@ -199,7 +199,7 @@ def run(config: AgentConfig) -> None:
     clerk.close()
 
 
-def run_damaged(config: AgentConfig, error: StoreError) -> None:
+def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     """Run in recovery mode until SIGTERM, SIGINT or the repair."""
     log.critical("%s %s", error.message, error.remedy)
     ended = threading.Event()

@@ -25,6 +25,7 @@ from ..linux.clock import boot_time_s
 from ..notify.config import Target
 from ..notify.message import Message
 from ..renewal.certificate import Certificate
+from ..sentence import restored
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
@@ -236,7 +237,7 @@ def _message(line: bytes) -> dict[str, Any]:
         raise ValueError("nested too deeply") from None
     if not isinstance(found, dict):
         raise ValueError("no message")
-    return found
+    return dict(restored(found, found.pop("sentences", None)))
 
 
 class ReplicatorDown(WorkerDown):
