@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from .active import HANDOVER_MOST_S, HANDOVER_REPEAT_S
+from .active import HANDOVER_REPEAT_S
 from .arbiter import ANSWER_MOST_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
@@ -370,8 +370,3 @@ def bound(fault: Fault, site: Site) -> Bound:
 def relieved_s(timing: Timing) -> float:
     """Return when the kernel of a gateway whose agent is dead has dropped its addresses at the latest, s."""
     return timing.lease_s + kernel_late_s(timing.lease_s)
-
-
-def handover_gives_up_s(site: Site) -> float:
-    """Return when a hand-over that does not succeed is given up, s; the active gateway serves on."""
-    return HANDOVER_MOST_S + (YIELD_MOST_S if site.data else 0.0) + site.services_s

@@ -335,7 +335,7 @@ class Passive:
         )
         verdict = tables.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
         barred = False
-        if verdict in (Verdict.CLAIM, Verdict.DARE):
+        if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
             consent = core.arbiter.consents()
             if consent is None:  # judged again with its answer; if that was slow, the wire is asked again, too
                 self.burst, burst.waits, burst.anew = burst, True, False
@@ -347,7 +347,7 @@ class Passive:
             *((CLONE_WORDS,) if clone else ()),
             *core.arbiter.in_words(),
         )
-        if verdict is Verdict.DARE and not barred:
+        if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
             core.claim(
                 f"no sign of {core.plan.peer_name} for {silent_for:.1f} s",
                 (*evidence, "gates postpone a claim, they do not forbid it"),

@@ -16,7 +16,7 @@ class Verdict(Enum):
     CLAIM = "claim"
     HOLD = "hold"
     WAIT = "wait"
-    DARE = "dare"  #: claim with what works: gates postpone, they do not forbid
+    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim with what works: gates postpone, they do not forbid
 
 
 #: All heartbeats are gone, a full burst was unanswered; each case fits one row. None: it does not matter.
@@ -27,9 +27,9 @@ SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | N
     ((False, True, None, None, None), Verdict.WAIT),  # the clone could claim as well
     ((False, False, True, False, None), Verdict.CLAIM),  # dead, or off that network
     ((False, False, True, True, False), Verdict.WAIT),
-    ((False, False, True, True, True), Verdict.DARE),
+    ((False, False, True, True, True), Verdict.CLAIM_UNCONFIRMED),
     ((False, False, False, None, False), Verdict.WAIT),  # blind everywhere: silence proves nothing
-    ((False, False, False, None, True), Verdict.DARE),
+    ((False, False, False, None, True), Verdict.CLAIM_UNCONFIRMED),
 )
 
 

@@ -127,6 +127,7 @@ HARD_CASES_TEXT = """\
 What breaks clusters of two, the rule that closes it, and the scenarios that prove it: in the simulation, in the lab
 with a real kernel, or with a real PostgreSQL. *Chaos*: the kinds of [random faults](chaos.md) that bring it about.
 Where the [simulator](simulation.md) or chaos cannot show it, the reason stands there instead.
+Comments in the source cite a hard case by its key.
 """
 
 
@@ -188,8 +189,8 @@ def hard_cases() -> str:
             proofs.append(f"chaos: {', '.join(f'`{kind}`' for kind in case.chaos)}")
         reasons = (("simulated", case.not_simulated), ("in chaos", case.not_in_chaos))
         proofs += [f"*not {where}: {why}*" for where, why in reasons if why]
-        rows.append([case.title, case.rule, "<br>".join(proofs)])
-    return table(["what happens", "rule", "proved by (below `tests/`)"], rows)
+        rows.append([f"`{case.key}`", case.title, case.rule, "<br>".join(proofs)])
+    return table(["key", "what happens", "rule", "proved by (below `tests/`)"], rows)
 
 
 def anchor(title: str) -> str:

@@ -6,7 +6,6 @@ import socket
 import struct
 from collections.abc import Callable
 from functools import partial
-from importlib.util import find_spec
 from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -42,11 +41,7 @@ from .wires import SOCKET_HOLDS, SimulatedPath
 
 if TYPE_CHECKING:
     from .world import World
-
-#: The simulator also judges earlier versions of the package, which send no pings.
-PINGS = find_spec("flask_hsmx_cluster.heartbeat.reachability") is not None
-if PINGS:
-    from .pings import Pings
+from .pings import Pings
 
 CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
@@ -172,7 +167,7 @@ class Machine:
                 self.keeper.load(), now, claim, self.maintenance,
             )  # fmt: skip
             self.frozen = False
-            self.pings = Pings(self) if PINGS else None
+            self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
                 self._guarded(lambda session: session.start_clean())

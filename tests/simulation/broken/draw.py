@@ -36,7 +36,7 @@ OPERATORS = (
     "ReplaceUnaryOperator_Delete_Not",
 )
 #: Where decisions are made. What only passes words on (``events``, ``model``) is not mutated.
-MODULES = ("active.py", "core.py", "data.py", "evidence.py", "health.py", "judge.py", "passive.py", "services.py")
+MODULES = ("active.py", "core.py", "evidence.py", "health.py", "passive.py", "tables.py", "takeover.py")
 
 
 def draw(seed: int, count: int) -> Iterator[Mutant]:

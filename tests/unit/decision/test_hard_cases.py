@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from functools import cache
 from pathlib import Path
 
@@ -49,6 +50,14 @@ def test_each_is_simulated_and_in_chaos_or_it_is_said_why_not(case: HardCase) ->
 def test_no_case_comes_twice() -> None:
     keys = [case.key for case in HARD_CASES]
     assert len(set(keys)) == len(keys)
+
+
+def test_each_case_that_the_source_cites_exists() -> None:
+    keys = {case.key for case in HARD_CASES}
+    for path in (TESTS.parent / "flask_hsmx_cluster").rglob("*.py"):
+        text = re.sub(r"\s*\n\s*(#:?|--)? *", " ", path.read_text())  # a citation may be wrapped
+        for citation in re.findall(r"[Hh]ard cases? ((?:``\w+``(?:, | and )?)+)", text):
+            assert set(re.findall(r"``(\w+)``", citation)) <= keys, path
 
 
 def test_each_kind_of_fault_is_one_of_the_drivers() -> None:
