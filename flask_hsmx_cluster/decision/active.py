@@ -49,7 +49,6 @@ class Handover:
     started: float
     next_at: float
     granted: bool = False
-    retired: bool = False  #: what runs on the active gateway only has been told to end
 
 
 class Active:
@@ -82,11 +81,8 @@ class Active:
             pass  # it answers an earlier question
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
             core.restart.confirmed()
-        elif handover and not handover.granted and not core.data.yielding and beat.kind is MessageType.READY:
-            if not handover.retired:
-                handover.retired = core.services.begin_retiring(GRANTED_WORDS[handover.motive])
-            if not core.services.retiring:
-                self._yield_data(handover)
+        elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
+            core.takeover.hand_over(GRANTED_WORDS[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
             reason = (
                 tables.why_not_ready(
@@ -151,12 +147,13 @@ class Active:
         if self.core.arbiter.proven():
             self.core.do(Renew())
 
-    def claimed(self) -> None:
-        """The addresses are taken now, or as soon as what comes first is ready: the database, services."""
-        core = self.core
-        waits = core.data.claiming is not None or core.services.preparing is not None
-        self.next_renew = NEVER if waits else core.now + core.plan.timing.renew_s
-        self.announce_at = [] if waits else [core.now + delay for delay in ANNOUNCE_AGAIN_S]
+    def start_renewing(self) -> None:
+        """Schedule renewals and announcements of the addresses that have just been claimed."""
+        self.next_renew = self.core.now + self.core.plan.timing.renew_s
+        self.announce_at = [self.core.now + delay for delay in ANNOUNCE_AGAIN_S]
+
+    def stop_renewing(self) -> None:
+        self.next_renew, self.announce_at = NEVER, []
 
     def begin_handover(self, motive: HandoverReason) -> None:
         core = self.core
@@ -168,26 +165,17 @@ class Active:
         if core.now < handover.next_at:
             return
         handover.next_at = core.now + HANDOVER_REPEAT_S
-        if core.data.yielding:
+        if core.takeover.yielding:
             return  # it has a bound of its own
-        most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.services.most_s()
+        most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
             asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
             self.end_handover(False, f"{core.plan.peer_name} did not {asked} in time")
         elif not core.restart.agreed:
             core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
-    def services_retired(self) -> None:
-        """What runs on the active gateway only has ended for the hand-over, or was waited for long enough."""
-        if self.handover is not None and not self.handover.granted:
-            self._yield_data(self.handover)
-
-    def _yield_data(self, handover: Handover) -> None:
-        if not self.core.data.begin_yield():
-            self._grant(handover)
-
-    def data_yielded(self, ok: bool, text: str) -> None:
-        """The data has been given up for the hand-over. If the peer may lack something, a request is not worth it."""
+    def grant_or_abort(self, ok: bool, text: str) -> None:
+        """Grant the role if the peer has all writes (``ok``), or if this gateway is stopping or unhealthy."""
         handover = self.handover
         if handover is None or handover.granted:
             return
@@ -232,10 +220,8 @@ class Active:
             core.restart.end()
             if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
                 core.preference.refused()
-            if core.role is Role.ACTIVE and not ok and before.retired and not before.granted:
-                core.services.keep()
-            if core.role is Role.ACTIVE and not ok and core.plan.data and not core.data.writable:
-                core.data.regain()
+            if core.role is Role.ACTIVE and not ok:
+                core.takeover.roll_back()
 
     def watch_health(self) -> None:
         """Move if another one is healthier; causes from which the active gateway no longer suffers count again."""

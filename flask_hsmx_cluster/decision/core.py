@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from . import tables
 from .active import Active
 from .arbiter import Arbiter
+from .commit_mode import DatabaseState
 from .events import (
     AddressSeen,
     Announce,
@@ -33,7 +34,6 @@ from .events import (
     Note,
     ProbeAddresses,
     Refused,
-    Release,
     Renewed,
     RestartRequested,
     ReturnBlocked,
@@ -68,7 +68,7 @@ from .model import (
     Term,
 )
 from .passive import Passive
-from .takeover import Data, Services, Terms
+from .takeover import Takeover, Terms
 
 #: With so many paths and all of them at work, each heartbeat goes over half of them in turn: a third of the
 #: agent's processor time less (measured), and still two independent ways for each heartbeat.
@@ -116,8 +116,8 @@ class Core:
         self.peer_was_active = False
         self.peer_synchronous: bool | None = None  #: what an active peer said last; None: never
         self.behind = self.plan.data and self.start.behind  #: the data may be older than the other gateway's
-        self.data = Data(self)
-        self.services = Services(self)
+        self.data = DatabaseState(self)
+        self.takeover = Takeover(self)
         self.lan = Lan(self)
         self.stalls = Stalls(self)
         self.restart = Restart(self)
@@ -207,15 +207,15 @@ class Core:
             case MaintenanceSet():
                 self._maintenance_set(event)
             case DataPromoted():
-                self.data.promoted(event)
+                self.takeover.database_promoted(event)
             case DataYielded():
-                self.data.yielded(event)
+                self.takeover.database_yielded(event)
             case FollowerSeen():
                 self.data.follower_seen(event)
             case SynchronousSet():
                 self.data.synchronous_set(event.on)
             case ServicesReady():
-                self.services.ready(event)
+                self.takeover.services_ready(event)
             case ArbiterAnswered():
                 self.arbiter.answered(event)
             case TermsReserved():
@@ -237,8 +237,9 @@ class Core:
             self.active.renew_before_beat()
             self._beats += 1
             self.do(Send(MessageType.BEAT, self._beat_paths()))
+        self.takeover.check_database_timeout()
         self.data.step()
-        self.services.step()
+        self.takeover.check_services_timeout()
         self.restart.step()
         if self.active.handover:
             self.active.handover_step(self.active.handover)
@@ -258,7 +259,7 @@ class Core:
         if self.restart.over:
             return NEVER
         handover_at = handover.next_at if handover else NEVER
-        others = (self.data.deadline(), self.services.deadline(), self.restart.deadline(), self.arbiter.deadline())
+        others = (self.data.deadline(), self.takeover.timeout_at, self.restart.deadline(), self.arbiter.deadline())
         return max(self.now, min(self._next_beat, role.deadline(), handover_at, *others))
 
     def ran_late(self, gap_s: float, now: float) -> list[Effect]:
@@ -425,14 +426,11 @@ class Core:
     # What the roles do ----------------------------------------------------------------------------------
 
     def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
-        self.do(Release())
-        self.data.end()
-        self.services.end()
+        self.takeover.release()
         self.arbiter.leave()
         self.role, self.phase, self.why, self.since = Role.PASSIVE, phase, why, self.now
         self.renewed_at = None
-        self.active.next_renew = NEVER
-        self.active.announce_at = []
+        self.active.stop_renewing()
         self.active.out_of_hold = False
         self.passive.burst = self.passive.hold = None
         self.passive.wait_told = False
@@ -469,14 +467,13 @@ class Core:
         self.passive.settled = True
         self.active.end_handover(False, f"This gateway became active again: {why}")
         self.active.out_of_hold = out_of_hold
-        # A hold lasts a whole lease: longer than anything outlives its agent.
-        self.services.released = released or out_of_hold or not self.plan.peer
         self.served_since = self.now
         self.renewed_at = None
         if term != self.start.adopt:
             self.preference.begin(motive)
-        self.data.begin(term)
-        self.active.claimed()
+        self.active.stop_renewing()  # until the addresses are claimed
+        # A hold lasts a whole lease, and no service outlives its agent that long.
+        self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
         self.send(MessageType.BEAT)
         self.note("active", "info", f"Became active in term {term}: {why}", evidence)
         if not self.terms.on_disk(term):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from . import tables
 from .active import GRANTED_WORDS, HANDOVER_MOST_S
-from .events import HandoverEnded, Release, Send, TakeOverRequested
+from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
 from .model import (
     JUST_STARTED,
@@ -154,8 +154,7 @@ class Passive:
                 self.burst = None
             if self.adopting is not None:
                 self.adopting = None
-                core.do(Release())
-                core.data.end()
+                core.takeover.release()
             if core.phase not in (Phase.LISTENING, Phase.FOLLOWING):
                 core.phase = Phase.FOLLOWING
             if core.why == JUST_STARTED:
@@ -408,8 +407,7 @@ class Passive:
                 term,
             )
         else:
-            core.do(Release())
-            core.data.end()
+            core.takeover.release()
 
     def arbiter_answered(self) -> None:
         """What waits for the arbiter's word goes on now."""

@@ -469,7 +469,7 @@ class NodeRuntime:
             return
         self._renewal_error = ""
         after = boot_time_s()
-        if self.core.data.renews():
+        if self.core.takeover.renews_write_lease():
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
         self.services.pet(before)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)

@@ -255,7 +255,7 @@ def last_writes(motive: HandoverReason, ok: bool) -> str:
     core = active()
     core.active.begin_handover(motive)
     core._drain()
-    core.active.data_yielded(ok, "")
+    core.active.grant_or_abort(ok, "")
     return "**releases**, and passes the role on" if events.Release in kinds(core._drain()) else "keeps the role"
 
 

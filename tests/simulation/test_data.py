@@ -192,7 +192,7 @@ def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) 
     assert core is not None
     machine.database.deaf = True
     world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
-    while not core.data.yielding:
+    while not core.takeover.yielding:
         world.run(0.001)
     core.ran_late(0.3, world.now)
     core.wake(world.now + 0.25)

@@ -36,7 +36,9 @@ OPERATORS = (
     "ReplaceUnaryOperator_Delete_Not",
 )
 #: Where decisions are made. What only passes words on (``events``, ``model``) is not mutated.
-MODULES = ("active.py", "core.py", "evidence.py", "health.py", "passive.py", "tables.py", "takeover.py")
+MODULES = (
+    "active.py", "commit_mode.py", "core.py", "evidence.py", "health.py", "passive.py", "tables.py", "takeover.py",
+)
 
 
 def draw(seed: int, count: int) -> Iterator[Mutant]:

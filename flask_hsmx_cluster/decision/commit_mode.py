@@ -1,0 +1,143 @@
+"""Decides whether commits wait for the peer: only while it is heard and its database keeps up."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .events import FollowerSeen, SetSynchronous
+from .model import NEVER, MessageType
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Commits wait this long for a peer that lags or is silent, s.
+DEGRADE_AFTER_S = 0.4
+#: With slow heartbeats, a silent peer gets two intervals (one heartbeat may be lost) plus this time, s.
+LOST_AFTER_S = 0.2
+#: Time for the peer to acknowledge asynchronous commits, s. Otherwise it could take over unaware of missing data.
+CONSENT_MOST_S = 0.2
+#: A request without an answer after this time was lost with the worker, s.
+ANSWER_MOST_S = 2.0
+
+
+class DatabaseState:
+    """The core's view of the shared database, and the choice of its commit mode."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.writable = False
+        self.synchronous = False  #: as the database last reported
+        self.degraded_since = core.start.degraded_since  #: when commits stopped waiting for the peer, or None
+        self.caught_up = False  #: the peer had all writes a moment ago
+        self._lost_since: float | None = None
+        self._asked: bool | None = None
+        self._asked_at = NEVER
+        self._refused = self._released = False
+        self._consent_until = NEVER
+
+    def deadline(self) -> float:
+        """Return when commits stop waiting for the peer, s."""
+        waits = self.synchronous and self._asked is not False and self.core.arbiter.settled()
+        if waits and self.core.peer_at is not None:
+            silent_at = NEVER if self._agent_restarts() else self.core.peer_at + self._lost_after_s()
+            return min(silent_at, self._consent_until)
+        return NEVER
+
+    def _lost_after_s(self) -> float:
+        return max(DEGRADE_AFTER_S, 2 * self.core.plan.timing.interval_s + LOST_AFTER_S)
+
+    def _agent_restarts(self) -> bool:
+        """Return whether the peer's agent is restarting while its database still confirms commits."""
+        return self.core.restart.peer_away() and self.caught_up
+
+    def step(self) -> None:
+        core = self.core
+        silent = core.peer_at is not None and core.now - core.peer_at >= self._lost_after_s()
+        if self.synchronous and silent and not self._agent_restarts():
+            self._degrade(core.silence_words())
+        self.go_on_alone()
+
+    def follower_seen(self, event: FollowerSeen) -> None:
+        """Choose the commit mode from the peer's replication state."""
+        core = self.core
+        if not core.leading() or not core.plan.peer:
+            return
+        self.caught_up = event.caught_up
+        lost = self._asked is not None and core.now - self._asked_at > ANSWER_MOST_S
+        if self._refused or lost:  # retry only now: a full disk keeps refusing
+            self._asked, self._refused = None, False
+        if not core.plan.synchronous:
+            core.behind = core.behind and not event.caught_up
+            if self.synchronous or not self._released:  # a previous agent's setting may be in force
+                self._set(False)
+            return
+        if event.caught_up:
+            core.behind = False  # the peer's unreplicated writes are in its quarantine
+            self._lost_since, self._consent_until = None, NEVER
+            if not self.confirms() and core.peer_fresh():
+                self._set(True)
+        else:
+            if self._lost_since is None:
+                self._lost_since = core.now
+            if self.synchronous and core.now - self._lost_since >= DEGRADE_AFTER_S:
+                self._degrade("its database is too slow" if event.streaming else "its database does not follow")
+
+    def confirms(self) -> bool:
+        """Return whether commits wait for the peer and will continue to."""
+        return self.synchronous and self.degraded_since is None
+
+    def synchronous_set(self, on: bool | None) -> None:
+        """Record the database's new commit mode; None if it refused the change."""
+        core = self.core
+        if on is None:
+            self._refused = True
+            return
+        self._asked, self._released = None, not on
+        if on == self.synchronous and self.confirms() == on:
+            return
+        self.synchronous = on
+        if on:
+            since, self.degraded_since = self.degraded_since, None
+            core.note("synchronous", "info", "Every write is confirmed by both gateways",
+                      () if since is None else (f"it was not for {core.now - since:.0f} s",))
+
+    def _degrade(self, why: str) -> None:
+        core = self.core
+        if self._asked is False:
+            return
+        if self.degraded_since is None:
+            self.degraded_since = core.now
+            core.note("degraded", "critical", f"Writes are no longer confirmed by {core.plan.peer_name}: {why}",
+                      (f"term {core.term}", "what is written from now on exists on this gateway alone"))
+            core.send(MessageType.BEAT)
+        if self._consent_until == NEVER:
+            self._consent_until = core.now + CONSENT_MOST_S
+        self.go_on_alone()
+
+    def go_on_alone(self) -> None:
+        """Commit asynchronously once the peer knows of it or is unreachable (hard case ``degraded``)."""
+        core = self.core
+        if self._consent_until == NEVER or not self.core.arbiter.settled():
+            return
+        knows = core.peer is not None and core.peer.position == 0
+        if knows or not core.peer_fresh() or core.now >= self._consent_until:
+            self._consent_until = NEVER
+            self._set(False)
+
+    def _set(self, on: bool) -> None:
+        if self._asked is not on:
+            self._asked, self._asked_at = on, self.core.now
+            self.core.do(SetSynchronous(on))
+
+    def forget_peer(self) -> None:
+        """Stop waiting for a peer that has left the cluster."""
+        self._lost_since, self.degraded_since, self._consent_until = None, None, NEVER
+        if self.synchronous:
+            self._set(False)
+
+    def reset(self) -> None:
+        """Forget the state of the term that has ended."""
+        self.writable = self.synchronous = self.caught_up = False
+        self.degraded_since = self._lost_since = self._asked = None
+        self._consent_until = NEVER
+        self._refused = self._released = False
