@@ -76,7 +76,8 @@ def name(connection: Connection) -> str:
 
     Read from the file: for some milliseconds after it was set, a session still shows the one before.
     """
-    return fetch_one(connection, _NAME) or ""
+    row = connection.execute(_NAME, prepare=True).fetchone()
+    return (row[0] or "") if row else ""
 
 
 def set_name(connection: Connection, standby: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from weakref import WeakSet
 
 from . import commit_mode, subscriptions, write_fence
 from .connections import Connection, DatabaseFailure, failures, fetch_one
@@ -30,7 +31,6 @@ _REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, 
 FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
-_COPYING = b"SELECT FROM hsmx_cluster.node WHERE copying"
 # Not an ALTER to the driver: after one it would forget all prepared statements.
 _DISABLE = b"""DO $$ DECLARE name text; BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
@@ -47,15 +47,19 @@ AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
 #: Sessions of a rejoin, or of checks that take up new tables: they write rows, and enable subscriptions.
 _FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
 AND datname = current_database()"""
+_OBSTACLES = b"SELECT EXISTS (SELECT FROM hsmx_cluster.node WHERE copying), EXISTS (" + _FOLLOWING + b")"
 _WRITERS = b"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
 AND datname = current_database() AND pid <> pg_backend_pid()"""
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
-ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1"""
-# While no commit waits for it, the other gateway applies without flushing (:mod:`.commit_mode`), and confirms only
-# later.
-_CONFIRMED = b"""SELECT FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
-WHERE slot_name = %s AND %s::pg_lsn < CASE WHEN current_setting('synchronous_standby_names') = ''
-    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END"""
+ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
+RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
+#: The position that the peer has reached, by slot. With asynchronous commits it applies first and flushes later.
+#: The statement has no parameters, so PostgreSQL plans it only once.
+_CONFIRMED = b"""SELECT slot_name::text, coalesce(CASE WHEN current_setting('synchronous_standby_names') = ''
+    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint
+FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid"""
+#: Connections whose catalog caches are ready for a promotion.
+_warm: WeakSet[Connection] = WeakSet()
 
 
 @dataclass(frozen=True)
@@ -86,12 +90,14 @@ def promote(
         earlier. A worker that has gone tells none, and an origin tells only of transactions since the first copy.
     """
     with failures("The database cannot be made writable"):
-        if connection.execute(_COPYING, prepare=True).fetchone() is not None:
+        [(copying, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
+        if copying:
             raise DatabaseFailure(
                 "The first copy of the other gateway's data was not complete: what is here is not whole.",
                 "Bring the other gateway back, or leave the cluster here: this gateway's own data was kept aside.",
             )
-        _end(connection, _FOLLOWING)
+        if following:
+            _end(connection, _FOLLOWING)
         told = {**(known or {}), **{name: told for name, _, told in _reached(connection) if told != NOWHERE}}
         connection.execute(_DISABLE)
         # At the start of a transaction a worker takes note of what was committed before, so also that its subscription
@@ -147,9 +153,14 @@ def rehearse(connection: Connection, sequences: Sequences) -> None:
     What takes long to plan is planned that way.
     """
     with failures("The database cannot be made ready for a take-over"):
-        for statement in (_COPYING, _FOLLOWING, _REACHED, _APPLYING):
+        for statement in (_OBSTACLES, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
         sequences.keep_ahead(connection)
+        if connection not in _warm:  # EXPLAIN plans these writes without executing them
+            _warm.add(connection)
+            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[NOWHERE] * 4, 0))
+            connection.execute(b"EXPLAIN " + write_fence.GRANT, (0, 0))
+            commit_mode.name(connection)
 
 
 def _end(connection: Connection, sessions: bytes) -> None:
@@ -204,19 +215,17 @@ def give_up(connection: Connection, patience_s: float) -> bool:
 
 def rehearse_giving_up(connection: Connection) -> None:
     """On an active gateway, with each renewal: let be planned what a hand-over asks while writes are refused."""
-    _wait_for_writers(connection, 0)
+    for statement in (_WRITERS, _CONFIRMED):
+        connection.execute(statement, prepare=True)
 
 
 def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
     """Wait until the other gateway has everything that was written here; False if not in that time."""
-    # A small commit of our own, which travels, brings the log to the disk: only from there it is sent, and what was
-    # written without waiting for the disk may lie in memory for 0.2 s. Where it is applied, all before it is.
-    with connection.transaction():
-        connection.execute(_MARK, prepare=True)
-        # Its commit ends behind this position: were it itself not applied, this gateway would have one change more.
-        row = connection.execute(b"SELECT pg_current_wal_insert_lsn()::text", prepare=True).fetchone()
+    # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
+    # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
+    [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + patience_s
-    while connection.execute(_CONFIRMED, (slot, *(row or ())), prepare=True).fetchone() is None:
+    while dict(connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
         if time.monotonic() > deadline:
             return False
         time.sleep(LOOK_EVERY_S)

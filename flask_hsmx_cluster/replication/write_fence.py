@@ -25,7 +25,7 @@ from .scope import Scope
 TRIGGER = "hsmx_cluster_guard"
 
 # The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun anew.
-_GRANT = f"""
+GRANT = f"""
 WITH granted AS (
     INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
     ON CONFLICT (single) DO UPDATE
@@ -64,7 +64,7 @@ WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND 
 
 def grant(connection: Connection, term: int, until_s: float) -> None:
     """Let this gateway write shared data until that boot time, s."""
-    connection.execute(_GRANT, (term, int(until_s * 100)), prepare=True)
+    connection.execute(GRANT, (term, int(until_s * 100)), prepare=True)
 
 
 def renew(connection: Connection, term: int, until_s: float) -> bool:
