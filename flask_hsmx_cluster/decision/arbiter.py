@@ -42,17 +42,11 @@ class Arbiter:
         self._turn = 0
         self._open = False  #: a question has no answer yet
         self._used = False  #: it may hold its word for this gateway
-
-    @property
-    def use(self) -> ArbiterUse:
-        """How it is used; not at all in a cluster of one."""
-        return self.core.plan.arbiter if self.core.plan.peer else ArbiterUse.NONE
+        self.use = ArbiterUse.NONE  #: set with each plan; NONE in a cluster of one
 
     def deadline(self) -> float:
         """Return when the next question, the end of one, or the end of a reign without a proof is due, s."""
         core = self.core
-        if self.use is ArbiterUse.NONE:
-            return NEVER
         answer = self._asked_at + ANSWER_MOST_S if self._open else NEVER
         if core.role is not Role.ACTIVE:
             return answer
@@ -167,8 +161,6 @@ class Arbiter:
     def step(self) -> None:
         """Do what is due, before the roles do."""
         core = self.core
-        if self.use is ArbiterUse.NONE:
-            return
         if self._open and core.now >= self._asked_at + ANSWER_MOST_S:
             self.answered(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
         if core.role is Role.ACTIVE:

@@ -52,8 +52,8 @@ class DatabaseState:
 
     def step(self) -> None:
         core = self.core
-        silent = core.peer_at is not None and core.now - core.peer_at >= self._lost_after_s()
-        if self.synchronous and silent and not self._agent_restarts():
+        silent = self.synchronous and core.peer_at is not None and core.now - core.peer_at >= self._lost_after_s()
+        if silent and not self._agent_restarts():
             self._degrade(core.silence_words())
         self.go_on_alone()
 

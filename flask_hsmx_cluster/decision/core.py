@@ -9,43 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 
-from . import tables
+from . import events, tables
 from .active import Active
 from .arbiter import Arbiter
 from .commit_mode import DatabaseState
-from .events import (
-    AddressSeen,
-    Announce,
-    ArbiterAnswered,
-    Carrier,
-    CloneHeard,
-    DataKept,
-    DataPromoted,
-    DataYielded,
-    Effect,
-    Event,
-    FailoverRequested,
-    FollowerSeen,
-    HealthReport,
-    Heard,
-    MaintenanceSet,
-    NotAsked,
-    Note,
-    ProbeAddresses,
-    Refused,
-    Renewed,
-    RestartRequested,
-    ReturnBlocked,
-    Send,
-    ServicesReady,
-    SettingsExpected,
-    Severity,
-    StrangerSeen,
-    SynchronousSet,
-    TakeOverRequested,
-    TermsReserved,
-)
+from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import Lan, Stalls
@@ -55,6 +25,7 @@ from .model import (
     JUST_STARTED,
     NEVER,
     NO_TERM,
+    ArbiterUse,
     CauseKind,
     HandoverReason,
     Heartbeat,
@@ -77,6 +48,8 @@ SPREAD_PATHS = 4
 CLONE_HEARD_S = 5.0
 #: A gateway without a counter for another reign says so, and asks again after this time, s.
 CLAIM_AGAIN_S = 60.0
+#: Reports rarely change, and a frozen dataclass is slow to build.
+_port_report = lru_cache(maxsize=64)(PortReport)
 
 
 @dataclass
@@ -145,6 +118,7 @@ class Core:
     def replan(self, plan: Plan, now: float) -> None:
         """Take changed settings; evidence of paths and ports that stay is kept, that of a former peer is not."""
         former, self.plan, self.now = self.plan, plan, now
+        self.arbiter.use = plan.arbiter if plan.peer else ArbiterUse.NONE
         self.stalls.settings_are_here()
         if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
             self.preference.changed()
@@ -170,55 +144,55 @@ class Core:
         """Take one event and return what to do about it."""
         if self.restart.over:
             return []
-        self._advance(now)
+        self.now = max(self.now, now)
         match event:
-            case Heard():
+            case events.Heard():
                 self._heard(event)
-            case AddressSeen():
+            case events.AddressSeen():
                 self.lan.address_seen(event)
-            case StrangerSeen():
+            case events.StrangerSeen():
                 self.lan.stranger(event)
-            case CloneHeard():
+            case events.CloneHeard():
                 self._clone_heard(event)
-            case NotAsked():
+            case events.NotAsked():
                 if port := self.ports.get(event.port):
                     port.not_asked(now)
-            case Carrier():
+            case events.Carrier():
                 self.lan.carrier(event)
-            case Renewed():
+            case events.Renewed():
                 self.active.renewed(event)
-            case HealthReport():
+            case events.HealthReport():
                 self.health.report(event.cause, event.bad, now)
                 self.active.move_for_health()
-            case Refused():
+            case events.Refused():
                 self.active.refused(event)
-            case FailoverRequested():
+            case events.FailoverRequested():
                 self.active.failover(event)
-            case TakeOverRequested():
+            case events.TakeOverRequested():
                 self.passive.take_over(event)
-            case ReturnBlocked():
+            case events.ReturnBlocked():
                 self.preference.blocked = event.why
-            case SettingsExpected():
+            case events.SettingsExpected():
                 self.stalls.expect_settings()
-            case RestartRequested():
+            case events.RestartRequested():
                 self.restart.begin(event)
-            case DataKept():
+            case events.DataKept():
                 self.restart.data_kept(event)
-            case MaintenanceSet():
+            case events.MaintenanceSet():
                 self._maintenance_set(event)
-            case DataPromoted():
+            case events.DataPromoted():
                 self.takeover.database_promoted(event)
-            case DataYielded():
+            case events.DataYielded():
                 self.takeover.database_yielded(event)
-            case FollowerSeen():
+            case events.FollowerSeen():
                 self.data.follower_seen(event)
-            case SynchronousSet():
+            case events.SynchronousSet():
                 self.data.synchronous_set(event.on)
-            case ServicesReady():
+            case events.ServicesReady():
                 self.takeover.services_ready(event)
-            case ArbiterAnswered():
+            case events.ArbiterAnswered():
                 self.arbiter.answered(event)
-            case TermsReserved():
+            case events.TermsReserved():
                 self.terms.reserved(event)
         return self._drain()
 
@@ -226,9 +200,10 @@ class Core:
         """Do what is due. Call it at :meth:`deadline`, and after each batch of events."""
         if self.restart.over:
             return []
-        self._advance(now)
+        self.now = max(self.now, now)
         self.beats_now = now >= self._next_beat
-        self.arbiter.step()
+        if self.arbiter.use:
+            self.arbiter.step()
         if self.beats_now:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.lan.watch_health()
@@ -240,7 +215,8 @@ class Core:
         self.takeover.check_database_timeout()
         self.data.step()
         self.takeover.check_services_timeout()
-        self.restart.step()
+        if self.now >= self.restart.timeout_at:
+            self.restart.data_kept(events.DataKept(False))
         if self.active.handover:
             self.active.handover_step(self.active.handover)
         if self.role is Role.ACTIVE:
@@ -259,7 +235,8 @@ class Core:
         if self.restart.over:
             return NEVER
         handover_at = handover.next_at if handover else NEVER
-        others = (self.data.deadline(), self.takeover.timeout_at, self.restart.deadline(), self.arbiter.deadline())
+        arbiter_at = self.arbiter.deadline() if self.arbiter.use else NEVER
+        others = (self.data.deadline(), self.takeover.timeout_at, self.restart.timeout_at, arbiter_at)
         return max(self.now, min(self._next_beat, role.deadline(), handover_at, *others))
 
     def ran_late(self, gap_s: float, now: float) -> list[Effect]:
@@ -269,7 +246,7 @@ class Core:
         """
         if self.restart.over:
             return []
-        self._advance(now)
+        self.now = max(self.now, now)
         timing = self.plan.timing
         self.passive.burst = self.passive.hold = self.passive.granted = None
         self.active.end_handover(False, "This gateway's agent stood still during the hand-over")
@@ -324,7 +301,7 @@ class Core:
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
             ports=tuple(
-                PortReport(
+                _port_report(
                     mac=facts[name].mac if name in facts else bytes(6),
                     replies=name in facts and facts[name].replies,
                     mute=name in facts and facts[name].mute,
@@ -342,7 +319,7 @@ class Core:
 
     # Events ---------------------------------------------------------------------------------------------
 
-    def _heard(self, event: Heard) -> None:
+    def _heard(self, event: events.Heard) -> None:
         beat, path = event.beat, self.paths.get(event.path)
         if path is None:
             return
@@ -400,7 +377,7 @@ class Core:
         else:
             self.passive.heard(beat)
 
-    def _clone_heard(self, event: CloneHeard) -> None:
+    def _clone_heard(self, event: events.CloneHeard) -> None:
         first, self._clone_at = not self.clone_near(), self.now
         if first:
             self.note(
@@ -417,7 +394,7 @@ class Core:
         """Return whether a clone has lately been proven to be alive: who claims then may not be alone."""
         return self.now - self._clone_at < CLONE_HEARD_S
 
-    def _maintenance_set(self, event: MaintenanceSet) -> None:
+    def _maintenance_set(self, event: events.MaintenanceSet) -> None:
         if self.maintenance != event.on:
             self.maintenance = event.on
             self.note("maintenance", "info", "Maintenance has begun" if event.on else "Maintenance has ended")
@@ -519,12 +496,11 @@ class Core:
         A peer that asks by probes misses ours: then it gets every heartbeat on every path.
         """
         quiet_s = self.plan.timing.path_down_s
-        if (
-            len(self.paths) < SPREAD_PATHS
-            or self.now - self._peer_asked_at < quiet_s
-            or any(path.silent_s(self.now) > quiet_s for path in self.paths.values())
-        ):
+        if len(self.paths) < SPREAD_PATHS or self.now - self._peer_asked_at < quiet_s:
             return ()
+        for path in self.paths.values():
+            if path.heard_at is None or self.now - path.heard_at > quiet_s:
+                return ()
         return tuple(self.paths)[self._beats % 2 :: 2]
 
     def leading(self) -> bool:
@@ -581,6 +557,3 @@ class Core:
     def _drain(self) -> list[Effect]:
         out, self._out = self._out, []
         return out
-
-    def _advance(self, now: float) -> None:
-        self.now = max(self.now, now)

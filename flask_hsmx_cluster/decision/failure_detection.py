@@ -121,12 +121,14 @@ class Lan:
         """Recompute what this gateway sees of its ports for itself."""
         core = self.core
         for index, port in enumerate(core.ports.values()):
-            self._name_conflicts(port)
-            no_carrier = Cause(CauseKind.NO_CARRIER, index)
-            unproven = no_carrier in core.health.causes and not port.forwards()
-            core.health.report(no_carrier, not port.carrier or unproven, core.now)
+            if port.unsigned:
+                self._name_conflicts(port)
+            if core.health.causes or not port.carrier:  # good results change nothing on a healthy gateway
+                no_carrier = Cause(CauseKind.NO_CARRIER, index)
+                unproven = no_carrier in core.health.causes and not port.forwards()
+                core.health.report(no_carrier, not port.carrier or unproven, core.now)
             port.watch_peer(core.now, core.plan.timing.interval_s, core.contact_since)
-            told = (
+            unseen = (
                 core.role is Role.ACTIVE
                 and core.renewed_at is not None  # the addresses may still wait for data and services
                 and core.peer is not None
@@ -135,7 +137,8 @@ class Lan:
                 and core.peer_ports()[index].unseen
                 and not port.peer_was_cut_off(core.now, core.plan.timing.interval_s)
             )
-            core.health.report(Cause(CauseKind.UNSEEN, index), told, core.now)
+            if unseen or core.health.causes:
+                core.health.report(Cause(CauseKind.UNSEEN, index), unseen, core.now)
 
     def heard_there_only(self) -> frozenset[Cause]:
         """Return the address "not seen" on ports where the other gateway hears others, and this one hears nobody."""

@@ -54,11 +54,7 @@ class Restart:
         self._peer_left = False
         self._without_carrier: set[str] = set()
         self._extending = False
-        self._due = NEVER
-
-    def deadline(self) -> float:
-        """Return when the database is waited for no longer, s."""
-        return self._due
+        self.timeout_at = NEVER
 
     # Here -----------------------------------------------------------------------------------------------
 
@@ -91,18 +87,13 @@ class Restart:
             return
         self.agreed = True
         if self.core.data.writable:
-            self._due = self.core.now + KEEP_MOST_S
+            self.timeout_at = self.core.now + KEEP_MOST_S
             self.core.do(KeepData(self.core.term, self.within_s))
         else:
             self._extend()
 
-    def step(self) -> None:
-        """Wait for the database no longer than was said."""
-        if self.core.now >= self._due:
-            self.data_kept(DataKept(False))
-
     def data_kept(self, event: DataKept) -> None:
-        if self._due == NEVER:
+        if self.timeout_at == NEVER:
             return
         if not event.ok:
             self.core.note(
@@ -112,7 +103,7 @@ class Restart:
         self._extend()
 
     def _extend(self) -> None:
-        self._due = NEVER
+        self.timeout_at = NEVER
         if self.within_s <= self.core.plan.timing.lease_s and not self.core.arbiter.proven():
             self.core.active.end_handover(False, UNPROVEN)
             return
@@ -149,7 +140,7 @@ class Restart:
     def end(self) -> None:
         """The attempt is over; where it succeeded nothing is sent any more."""
         if not self.over:
-            self.within_s, self.agreed, self._extending, self._due = 0.0, False, False, NEVER
+            self.within_s, self.agreed, self._extending, self.timeout_at = 0.0, False, False, NEVER
 
     # There ----------------------------------------------------------------------------------------------
 

@@ -553,6 +553,8 @@ class Passive:
         On a lossy network probes fail in a row by chance, but heartbeats still come through. Where the active
         hears this port, and this port may be the one that hears nothing, somebody else must have been heard since.
         """
+        if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
+            return False
         core = self.core
         index, told = core.plan.ports.index(port.port), core.peer_ports()
         heard_there = index < len(told) and told[index].peer_seen
