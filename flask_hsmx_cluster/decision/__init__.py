@@ -1,1 +1,1 @@
-"""The brain: pure decision logic. It knows no sockets, clock, threads, disk, Flask or randomness."""
+"""Pure decision logic, without sockets, clock, threads, disk, Flask or randomness."""

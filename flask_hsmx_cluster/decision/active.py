@@ -17,18 +17,18 @@ if TYPE_CHECKING:
 
 #: Offers and grants are repeated this often, s, for a lossy cable.
 HANDOVER_REPEAT_S = 0.02
-#: A hand-over that has not succeeded by then has failed, s.
+#: A handover that has not succeeded by then has failed, s.
 HANDOVER_MOST_S = 0.5
-#: A move for health that fails is told at most this often, s.
+#: Minimum interval between events about a failed health failover, s.
 FAILURE_NOTED_EVERY_S = 60.0
-#: Each gateway asks the reference addresses for itself, once a second. What both are about to find out moves nothing: a
-#: difference in that must have lasted this long, s.
+#: A difference in reaching the reference addresses must last this long, s. Each gateway probes them once a second, so
+#: one notices a common fault earlier.
 ASKED_APART_S = 3.0
 #: A node that has just released the role leaves it to the other this long, s.
 YIELD_S = 1.0
 #: Announcements are repeated after these delays, s (locktime of neighbours is 1 s), then each refresh.
 ANNOUNCE_AGAIN_S = (1.1, 5.0)
-#: A peer that answers too is announced against at most this often per port, s (rule 12).
+#: Minimum interval per port between announcements against a peer that answers too, s (hard case ``announcements``).
 DOUBLE_ANNOUNCE_S = 10.0
 
 GRANTED_WORDS = {
@@ -52,10 +52,7 @@ class Handover:
 
 
 class Active:
-    """What an active gateway does.
-
-    :param core: the brain whose role this is.
-    """
+    """The behaviour of an active gateway."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
@@ -64,7 +61,7 @@ class Active:
         self.announce_at: list[float] = []
         self.out_of_hold = False
         self._both_noted = self._failure_noted = -NEVER
-        self._worse_since: float | None = None  #: than the other gateway
+        self._worse_since: float | None = None  #: since when the peer has been healthier
 
     def deadline(self) -> float:
         """Return when the next renewal or announcement is due, s."""
@@ -78,7 +75,7 @@ class Active:
         elif (
             handover and beat.kind in (MessageType.READY, MessageType.NOT_READY) and beat.motive is not handover.motive
         ):
-            pass  # it answers an earlier question
+            pass  # it answers an earlier offer
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
             core.restart.confirmed()
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
@@ -134,8 +131,7 @@ class Active:
     def renew_before_beat(self) -> None:
         """Renew with the regular heartbeat, so that the peer always knows when the lease ends.
 
-        It waits for that moment if the heartbeats stop; one that it had not been told of came 0.5 s later, and an
-        outage of 280 ms instead of 60 (measured).
+        The peer waits for that moment if heartbeats stop. An unreported renewal raises the outage from 60 to 280 ms.
         """
         core, timing = self.core, self.core.plan.timing
         soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
@@ -166,7 +162,7 @@ class Active:
             return
         handover.next_at = core.now + HANDOVER_REPEAT_S
         if core.takeover.yielding:
-            return  # it has a bound of its own
+            return  # that step has its own timeout
         most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
             asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
@@ -185,7 +181,7 @@ class Active:
             self.end_handover(False, f"{self.core.plan.peer_name} has not confirmed the last writes: {text}")
 
     def _grant(self, handover: Handover) -> None:
-        """The peer is ready: release first, then say so. Never two on one address."""
+        """Release the addresses, then send the grant, so that two gateways never hold one address."""
         core = self.core
         handover.granted = True
         handover.next_at = core.now + HANDOVER_REPEAT_S / 2
@@ -212,7 +208,7 @@ class Active:
         core = self.core
         if self.handover:
             core.do(HandoverEnded(ok, text, core.now - self.handover.started))
-            asked = self.handover.motive is not HandoverReason.HEALTH  # of itself it tries again and again
+            asked = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
             if not ok and (asked or core.now - self._failure_noted > FAILURE_NOTED_EVERY_S):
                 self._failure_noted = core.now
                 core.note("handover_failed", "warning", text)
@@ -224,7 +220,7 @@ class Active:
                 core.takeover.roll_back()
 
     def watch_health(self) -> None:
-        """Move if another one is healthier; causes from which the active gateway no longer suffers count again."""
+        """Fail over to a healthier peer, and unblock causes that the active gateway no longer has."""
         core = self.core
         if not core.health.causes and not core.brake.in_vain:
             self._worse_since = None
@@ -259,9 +255,9 @@ class Active:
         self.begin_handover(HandoverReason.HEALTH)
 
     def _worse(self) -> bool:
-        """Return whether the other gateway is healthier, and not only because it has asked earlier or later."""
+        """Return whether the peer is healthier, and not only because it probed earlier or later."""
         core = self.core
-        if not core.health.causes:  # nearly always, and it is asked with each message
+        if not core.health.causes:  # the usual case, checked with each message
             self._worse_since = None
             return False
         asked = {Cause(CauseKind.NO_REFERENCE)}
@@ -297,7 +293,7 @@ class Active:
             core.step_down("both gateways were active, and the other one stays", Phase.FOLLOWING, evidence)
 
     def peer_holds_too(self, port: PortEvidence) -> None:
-        """The peer's MAC answers although we are active (rule 4): who claimed out of hold releases."""
+        """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
             core.step_down(
@@ -337,24 +333,24 @@ class Active:
         if core.role is not Role.ACTIVE:
             return
         if core.lapsed(event.at):
-            # The kernel re-creates an address that had lapsed: take it away at once, and listen (rule 11).
+            # The renewal re-created a lapsed address: release it at once, and listen (hard case ``stalls``).
             core.step_down("its lease had lapsed before it was renewed", Phase.LISTENING)
             core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
         elif core.arbiter.outlived():
             core.arbiter.give_up()
         else:
             if core.renewed_at is None:
-                core.health.forget((REFUSED.kind,))  # of an earlier reign
+                core.health.forget((REFUSED.kind,))  # of an earlier term
             core.renewed_at, core.leased_s = event.at, core.plan.timing.lease_s
             if event.extended:
                 core.restart.extended()
 
     def refused(self, event: Refused) -> None:
-        """Leave the addresses to the other gateway, which claims as soon as it hears of it."""
+        """Leave the addresses to the peer, which claims as soon as it hears of it."""
         core = self.core
         if core.role is Role.ACTIVE:
             core.health.report(REFUSED, True, core.now)
             core.step_down(f"the kernel refused the addresses: {event.reason}", Phase.WAITING)
             core.passive.wait_until = core.now + YIELD_S
-            # By then the other one has heard of it, and gone first if it can.
+            # By then the peer has noticed, and has claimed if it can.
             core.passive.yield_until = core.now + YIELD_S + 4 * core.plan.timing.interval_s

@@ -1,6 +1,6 @@
-"""A third opinion, where a site has one: a gateway that does not hear the other one asks an arbiter before it serves.
+"""The optional arbiter: a gateway that does not hear its peer asks it for permission to serve.
 
-Two that hear each other never ask. What its word means stands in :mod:`.tables`; why it is safe, in docs/arbiter.md.
+Gateways that hear each other never ask. :mod:`.tables` interprets the replies; docs/arbiter.md explains the safety.
 """
 
 from __future__ import annotations
@@ -16,36 +16,33 @@ if TYPE_CHECKING:
 
 #: An answer is waited for at most this long, s.
 ANSWER_MOST_S = 1.0
-#: An active gateway that has lost the carrier of a direct cable, and hears nothing for this long after it, asks, s:
-#: before the passive one, which sends a burst first, can.
+#: The active gateway asks after this much silence following the loss of a direct cable, s. The passive gateway probes
+#: first, so it asks later.
 CARRIER_S = 0.015
-#: Two bursts of the other gateway are farther apart than this, s. One that lasts for ``UNHEARD_S`` had no answer.
+#: Minimum gap between two probe rounds of the peer, s. A round that lasts ``UNHEARD_S`` was not answered.
 BURST_S = 0.1
 UNHEARD_S = 0.011
-#: What a passive gateway does while it may want the arbiter's word.
+#: The phases in which a passive gateway may need the arbiter.
 IN_DOUBT = (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING)
 
 
 class Arbiter:
-    """What a gateway's brain asks the arbiter, and what it makes of the answers.
-
-    :param core: the brain.
-    """
+    """Requests to the arbiter and their replies. The core runs its timers only if an arbiter is used."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.word: ArbiterReply | None = None  #: what it said last in the present doubt
-        self.granted_at = -NEVER  #: when the question was sent that it granted last, boot time in s
-        self.echoed_at = -NEVER  #: when the last of what the other gateway has echoed was sent, boot time in s
+        self.word: ArbiterReply | None = None  #: the last reply since contact with the peer was lost
+        self.granted_at = -NEVER  #: send time of the last granted request
+        self.echoed_at = -NEVER  #: send time of the last message that the peer echoed
         self._word_at = self._asked_at = self._carrier_at = -NEVER
-        self._burst_at = self._probed_at = -NEVER  #: first and last probe of the other gateway's last burst
+        self._burst_at = self._probed_at = -NEVER  #: first and last probe of the peer's last probe round
         self._turn = 0
-        self._open = False  #: a question has no answer yet
-        self._used = False  #: it may hold its word for this gateway
+        self._open = False  #: a request is pending
+        self._used = False  #: the arbiter may hold a grant for this gateway
         self.use = ArbiterUse.NONE  #: set with each plan; NONE in a cluster of one
 
     def deadline(self) -> float:
-        """Return when the next question, the end of one, or the end of a reign without a proof is due, s."""
+        """Return when the next request, its timeout, or stepping down without a proof is due."""
         core = self.core
         answer = self._asked_at + ANSWER_MOST_S if self._open else NEVER
         if core.role is not Role.ACTIVE:
@@ -57,13 +54,12 @@ class Arbiter:
         ask = NEVER if self._open else self._asked_at + core.plan.timing.renew_s
         return min(answer, ask, self._unproven_at() if self.use is ArbiterUse.REQUIRED else NEVER)
 
-    # What the roles ask -------------------------------------------------------------------------------------
+    # Used by the roles - -------------------------------------------------------------------------------------
 
     def consents(self) -> bool | None:
-        """Return whether this gateway may serve although it does not hear the other one; None: it is being asked.
+        """Return whether this gateway may serve although it does not hear the peer; None: it is being asked.
 
-        A passive gateway that may not claim yet does not ask: it could ask first, and be given the role of an active
-        one that is well, because it has missed one heartbeat.
+        A passive gateway asks only once it may claim. Otherwise one missed heartbeat could depose a healthy peer.
         """
         if self.core.role is Role.PASSIVE and self.core.now < self.not_before():
             return False
@@ -71,7 +67,7 @@ class Arbiter:
         return self.verdict()
 
     def verdict(self) -> bool | None:
-        """Return the same as far as it is known, and ask nothing."""
+        """Like :meth:`consents`, but without sending a request."""
         if self.use is ArbiterUse.NONE:
             return True
         if self.word is None or not self._fresh():
@@ -81,9 +77,8 @@ class Arbiter:
     def not_before(self) -> float:
         """Return when a passive gateway may claim at the earliest where the arbiter is required, boot time in s.
 
-        An active one that is cut off from everything has let go of its addresses by then. What it last heard echoed
-        it had sent before this gateway heard it; and before this agent's start it may have heard an earlier one. One
-        whose agent is restarted holds them for as long as it has said.
+        An isolated active peer has released its addresses by then. Its last proof predates our last contact with it, or
+        this agent's start. A restarting peer keeps them for the time that it announced.
         """
         core = self.core
         if self.use is not ArbiterUse.REQUIRED:
@@ -92,7 +87,7 @@ class Arbiter:
         return max(given_up, core.restart.peer_until + core.restart.peer_grace_s())
 
     def alone(self) -> bool:
-        """Return whether this gateway cannot be sure that the other one hears it, and it the other one."""
+        """Return whether two-way contact with the peer is in doubt."""
         core, timing = self.core, self.core.plan.timing
         if core.peer_at is None or not core.peer_fresh():
             return True
@@ -101,7 +96,7 @@ class Arbiter:
         return cut or unheard or core.now - self.echoed_at > timing.proof_s / 2
 
     def settled(self) -> bool:
-        """Return whether an active gateway may take it that it goes on serving, so that commits may go on alone."""
+        """Return whether this gateway can expect to stay active, so that commits may become asynchronous."""
         return self.use is ArbiterUse.NONE or not self.alone() or self.verdict() is True
 
     def proven(self) -> bool:
@@ -109,24 +104,22 @@ class Arbiter:
         return self.use is not ArbiterUse.REQUIRED or self._unproven_s() <= self.core.plan.timing.proof_s
 
     def outlived(self) -> bool:
-        """Return whether the kernel has just had the addresses renewed too late: the other gateway would not wait until
-        they are gone, if this agent ended or stood still now.
-        """
+        """Return whether the last renewal was so late that the addresses could outlast the peer's wait."""
         late_s = self._unproven_s() - self.core.plan.timing.proof_s
         return self.use is ArbiterUse.REQUIRED and late_s > RENEWAL_LATE_S
 
     def in_words(self) -> tuple[str, ...]:
-        """Return the evidence that it gave, as people read it."""
+        """Return the last reply as evidence for the event log."""
         if self.use is ArbiterUse.NONE or self.word is None:
             return ()
         return (tables.WORD_WORDS[self.word].format(peer=self.core.plan.peer_name),)
 
-    # What comes in ------------------------------------------------------------------------------------------
+    # Events ------ ------------------------------------------------------------------------------------------
 
     def answered(self, event: ArbiterAnswered) -> None:
         core = self.core
         if not self._open or event.turn != self._turn:
-            return  # of an earlier doubt
+            return  # reply to an earlier request
         self._open = False
         before, self.word, self._word_at = self.word, event.word, core.now
         if event.word is ArbiterReply.GRANTED:
@@ -137,10 +130,7 @@ class Arbiter:
             self._note()
 
     def heard(self, kind: MessageType, echo_at: float | None) -> None:
-        """The other gateway was heard.
-
-        :param echo_at: when what it echoes was sent, boot time in s.
-        """
+        """Record a message of the peer. ``echo_at`` is the send time of the message that it echoes."""
         if kind is MessageType.PROBE:
             if self.core.now - self._probed_at > BURST_S:
                 self._burst_at = self.core.now
@@ -149,14 +139,14 @@ class Arbiter:
             self.echoed_at = max(self.echoed_at, echo_at)
 
     def forget_peer(self) -> None:
-        """The other gateway is another one now, which knows of no reign but this one."""
+        """Count a change of peer as a proof: the new peer knows no other term."""
         self.echoed_at = self.core.now
 
     def carrier_lost(self) -> None:
-        """The carrier of a direct cable has gone: the other gateway's burst begins now."""
+        """The carrier of a direct cable has gone: the peer's probe round begins now."""
         self._carrier_at = self.core.now
 
-    # What is due --------------------------------------------------------------------------------------------
+    # Timers -------------------------------------------------------------------------------------------------
 
     def step(self) -> None:
         """Do what is due, before the roles do."""
@@ -164,18 +154,18 @@ class Arbiter:
         if self._open and core.now >= self._asked_at + ANSWER_MOST_S:
             self.answered(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
         if core.role is Role.ACTIVE:
-            self._watch_reign()
+            self._step_active()
         elif core.phase not in IN_DOUBT:
             self.leave()
 
     def leave(self) -> None:
-        """Give its word back: there is no doubt, or this gateway does not serve."""
+        """Return the grant: contact is back, or this gateway does not serve."""
         self.word, self._open = None, False
         if self._used:
             self._used = False
             self.core.do(LeaveArbiter())
 
-    def _watch_reign(self) -> None:
+    def _step_active(self) -> None:
         core = self.core
         if not self.alone():
             self.leave()
@@ -206,7 +196,7 @@ class Arbiter:
         return self.core.now - self._word_at <= self.core.plan.timing.proof_s
 
     def _ask_if_due(self) -> None:
-        """A passive gateway asks anew when the last answer is old, an active one renews what it was granted."""
+        """A passive gateway asks again when the last answer is old, an active one renews what it was granted."""
         core = self.core
         if self.use is ArbiterUse.NONE or self._open:
             return

@@ -1,8 +1,8 @@
 """The bounds: for how long a fault can leave two gateways on one address, or none, computed from the timing.
 
-Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled pair*: one gateway active,
-the other one passive and past its boot hold, not in maintenance, with the virtual IP seen on its ports, nothing else
-broken, no frame lost by chance, and machines that do what is due within :attr:`Site.late_s`. All times are seconds.
+Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled pair*: one gateway active, the
+peer passive and past its boot hold, not in maintenance, with the virtual IP seen on its ports, nothing else broken, no
+frame lost by chance, and machines that do what is due within :attr:`Site.late_s`. All times are seconds.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from .takeover import PROMOTE_MOST_S, SERVICES_MOST_S, YIELD_MOST_S
 
 
 class Fault(Enum):
-    """What can happen to a settled pair, to the active gateway where nothing else is said."""
+    """A fault of a settled pair. It affects the active gateway unless noted."""
 
     POWER_OFF = "power_off"
     POWER_OFF_DIRECT = "power_off_direct"  #: and the passive sees the carrier of a cable go
@@ -39,14 +39,14 @@ class Fault(Enum):
     LAN_CABLE = "lan_cable"
     DEAD_LAN = "dead_lan"  #: the carrier is up, nothing goes out, or nothing at all passes
     DEAF_LAN = "deaf_lan"  #: the carrier is up, what it sends arrives, nothing comes in
-    REQUEST = "request"  #: an operator's fail-over, maintenance, a stop or a reboot in good order
+    REQUEST = "request"  #: an operator's failover, maintenance, a stop or a reboot in good order
     RESTART = "restart"  #: its agent is restarted on purpose, and is back in time
-    RETURN = "return"  #: the other gateway is back after a failure, and is the preferred one
+    RETURN = "return"  #: the peer is back after a failure, and is the preferred one
     DATABASE = "database"  #: its PostgreSQL does not answer any more
     CABLES = "cables"  #: the sync and the backup cable, or one direction of them
     PASSIVE = "passive"  #: any of these at the passive gateway
     BOOT_TOGETHER = "boot_together"  #: counted from when the agent of the later one starts
-    BOOT_ALONE = "boot_alone"  #: the same, and the other gateway is gone
+    BOOT_ALONE = "boot_alone"  #: the same, and the peer is gone
     SILENCED = "silenced"  #: every heartbeat is lost, guests and the wire's answers are not
     TAKE_OVER = "take_over"  #: an operator ends the wait of the passive one, and the active one is alive after all
     ISOLATION = "isolation"  #: nothing at all passes between the two, both reach guests
@@ -55,13 +55,13 @@ class Fault(Enum):
 
 @dataclass(frozen=True)
 class Site:
-    """What of a cluster and its network the bounds depend on.
+    """The properties of a cluster and its network that the bounds depend on.
 
     :param data: the database is shared; ``services``: services or hooks follow the role.
     :param arbiter: how one is used; it answers both gateways.
     :param message_s: the longest time that a message is on its way, in one direction.
     :param late_s: how late a machine does what is due.
-    :param carrier_s: how late a kernel tells that a carrier is gone.
+    :param carrier_s: how late a kernel reports that a carrier is gone.
     """
 
     timing: Timing
@@ -118,7 +118,7 @@ def message(site: Site, times: int = 1) -> Step:
 
 
 def said_again(offered: bool) -> Step:
-    """A message that a later one overtakes on another path counts for nothing: what was to be answered is repeated.
+    """The repetition of a message that was ignored because a later one overtook it on another path.
 
     :param offered: the outage has begun before the offer; else the grant alone can cost something.
     """
@@ -136,12 +136,12 @@ def carrier(site: Site) -> Step:
 
 
 def tail_s(site: Site) -> float:
-    """The wait for the last answer of a burst: twice the usual round trip, within bounds."""
+    """The wait for the last answer of a probe round: twice the usual round trip, within bounds."""
     return min(max(4 * site.message_s, TAIL_LEAST_S), TAIL_MOST_S)
 
 
 def burst_s(site: Site) -> float:
-    """A whole burst, the wait for its last answer included."""
+    """A whole probe round, the wait for its last answer included."""
     timing = site.timing
     return (timing.burst_probes - 1) * (timing.burst_spacing_s + site.late_s) + tail_s(site) + site.late_s
 
@@ -151,21 +151,21 @@ def burst(site: Site) -> Step:
 
 
 def ready(site: Site) -> tuple[Step, ...]:
-    """What the addresses wait for at most before they are taken."""
+    """The timeouts before the addresses are claimed."""
     data = Step("database", "at most 100 ms until it is writable", PROMOTE_MOST_S)
     services = Step("services that come first", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
 
 def given_up(site: Site) -> tuple[Step, ...]:
-    """What a hand-over waits for at most before the addresses are released."""
+    """The timeouts of a handover before the addresses are released."""
     services = Step("services that end first", "at most 1 s, or half a lease", site.services_s)
     data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_MOST_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
 def unanswered(site: Site) -> Step:
-    """From the end of the lease in the kernel to a full burst without an answer."""
+    """From the end of the lease in the kernel to a full probe round without an answer."""
     timing = site.timing
     seconds = (
         OVERDUE_PROBE_EVERY_S
@@ -206,7 +206,7 @@ def _power_off_direct(site: Site) -> Bound:
 
 
 def _power_blink(site: Site) -> Bound:
-    """It listens as it starts, and the other one, which hears it again, asks its kernel and goes first."""
+    """The rebooted gateway listens. Its peer probes the addresses and claims first."""
     none = (
         message(site),
         silence(site),
@@ -229,7 +229,7 @@ def _agent_dead(site: Site) -> Bound:
 
 
 def _agent_thawed(site: Site) -> Bound:
-    """It releases and listens, and the other one, which hears it again, gives it that time."""
+    """The thawed gateway releases and listens. Its peer hears it again and waits."""
     timing = site.timing
     none = (
         unanswered(site),
@@ -247,12 +247,12 @@ def _pause(site: Site) -> Bound:
 
 
 def _both_notice(site: Site) -> tuple[Step, ...]:
-    """Two that are active and hear each other: one steps down at the other one's next message."""
+    """Two gateways that are active and hear each other: one steps down at the peer's next message."""
     return (heartbeats(site, 1, "until one says something"), message(site, 2))
 
 
 def _handed_over(site: Site) -> tuple[Step, ...]:
-    """A hand-over whose outage begins with the fault: offer, answer, grant."""
+    """A handover whose outage begins with the fault: offer, answer, grant."""
     return (message(site, 3), said_again(True), *given_up(site), *ready(site))
 
 
@@ -261,17 +261,17 @@ def _lan_cable(site: Site) -> Bound:
 
 
 def _dead_lan(site: Site) -> Bound:
-    told = heartbeats(site, 2, "told and acted on")
-    return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), told, *_handed_over(site)))
+    reported = heartbeats(site, 2, "told and acted on")
+    return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), reported, *_handed_over(site)))
 
 
 def _deaf_lan(site: Site) -> Bound:
-    told = heartbeats(site, 2, "told and acted on")
-    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(site), told, *_handed_over(site)))
+    reported = heartbeats(site, 2, "told and acted on")
+    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(site), reported, *_handed_over(site)))
 
 
 def _in_order(fault: Fault) -> Callable[[Site], Bound]:
-    """A hand-over by an active gateway that serves until it releases the addresses."""
+    """A handover by an active gateway that serves until it releases the addresses."""
     return lambda site: Bound(fault, (), (message(site), said_again(False), *ready(site)))
 
 
@@ -362,7 +362,7 @@ def bound(fault: Fault, site: Site) -> Bound:
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
         return replace(found, none=(*found.none, answer, *((proof,) if required else ())))
-    if found.two_s == NEVER:  # an operator's take-over asks nobody before
+    if found.two_s == NEVER:  # an operator's takeover asks nobody before
         return replace(found, two=() if required and fault is not Fault.TAKE_OVER else (answer,))
     return found
 

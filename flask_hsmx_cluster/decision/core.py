@@ -1,8 +1,7 @@
-"""The decision core: one gateway's brain, without sockets, clock, threads, disk or randomness.
+"""The decision core of one gateway: events in, effects out.
 
-``handle(event, now)`` and ``wake(now)`` return effects, to be carried out in their order; ``deadline()`` says when
-to wake it next. What the two roles do stands in :mod:`.active` and :mod:`.passive`; the tables by which they
-decide between two gateways stand in :mod:`.tables`.
+``handle()`` and ``wake()`` return effects, to be performed in order. ``deadline()`` says when to wake the core next.
+The roles are in :mod:`.active` and :mod:`.passive`, their decision tables in :mod:`.tables`.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severit
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import Lan, Stalls
-from .graceful_restart import Restart, told_lease_s
+from .graceful_restart import Restart, reported_lease_s
 from .health import FailoverDamping, Health
 from .model import (
     JUST_STARTED,
@@ -41,12 +40,12 @@ from .model import (
 from .passive import Passive
 from .takeover import Takeover, Terms
 
-#: With so many paths and all of them at work, each heartbeat goes over half of them in turn: a third of the
-#: agent's processor time less (measured), and still two independent ways for each heartbeat.
+#: With this many working paths, heartbeats alternate between two halves of them. That saves a third of the agent's
+#: processor time, and each heartbeat still takes two independent paths.
 SPREAD_PATHS = 4
-#: A clone of this gateway keeps it from claiming this long after it was last proven to be alive, s (rule 16).
+#: A clone blocks claims for this long after its last proof of life, s (hard case ``clones``).
 CLONE_HEARD_S = 5.0
-#: A gateway without a counter for another reign says so, and asks again after this time, s.
+#: Retry interval of a claim when the term counter is exhausted, s.
 CLAIM_AGAIN_S = 60.0
 #: Reports rarely change, and a frozen dataclass is slow to build.
 _port_report = lru_cache(maxsize=64)(PortReport)
@@ -54,12 +53,7 @@ _port_report = lru_cache(maxsize=64)(PortReport)
 
 @dataclass
 class Core:
-    """The brain of one gateway of a formed cluster.
-
-    :param plan: what it must know of the settings.
-    :param start: how the agent comes up.
-    :param began: boot time now, s.
-    """
+    """The decision state of one cluster member. ``began`` is the boot time at its start, s."""
 
     plan: Plan
     start: Start
@@ -79,7 +73,7 @@ class Core:
     peer_at: float | None = None
     peer_lost: bool = False
     renewed_at: float | None = None
-    leased_s: float = 0.0  #: for so long, then: the settings may say otherwise meanwhile
+    leased_s: float = 0.0  #: length of the last lease; the settings may have changed since
 
     def __post_init__(self) -> None:
         self.now = self.began
@@ -87,8 +81,8 @@ class Core:
         self.maintenance = self.start.maintenance
         self.served_since = self.began
         self.peer_was_active = False
-        self.peer_synchronous: bool | None = None  #: what an active peer said last; None: never
-        self.behind = self.plan.data and self.start.behind  #: the data may be older than the other gateway's
+        self.peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
+        self.behind = self.plan.data and self.start.behind  #: the data may be older than the peer's
         self.data = DatabaseState(self)
         self.takeover = Takeover(self)
         self.lan = Lan(self)
@@ -113,10 +107,10 @@ class Core:
         elif self.start.adopt is not None:
             self.passive.begin_burst("the agent was restarted while its addresses are still leased")
 
-    # What the agent calls -------------------------------------------------------------------------------
+    # Called by the agent - -------------------------------------------------------------------------------
 
     def replan(self, plan: Plan, now: float) -> None:
-        """Take changed settings; evidence of paths and ports that stay is kept, that of a former peer is not."""
+        """Apply new settings. Evidence of remaining paths and ports is kept; that of a former peer is dropped."""
         former, self.plan, self.now = self.plan, plan, now
         self.arbiter.use = plan.arbiter if plan.peer else ArbiterUse.NONE
         self.stalls.settings_are_here()
@@ -134,14 +128,14 @@ class Core:
             self.alike.add(plan.revision)
         else:
             self.alike = {plan.revision}
-            self.count_probes_anew()
-            if (burst := self.passive.burst) is not None:  # it has asked for other addresses
+            self.reset_probe_counts()
+            if (burst := self.passive.burst) is not None:  # it probed the old addresses
                 burst.sent, burst.started, burst.next_at = 0, now, now
         self.active.next_renew = min(self.active.next_renew, now + plan.timing.renew_s)
         self._next_beat = min(self._next_beat, now + plan.timing.interval_s)
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Take one event and return what to do about it."""
+        """Process one event and return its effects."""
         if self.restart.over:
             return []
         self.now = max(self.now, now)
@@ -228,7 +222,7 @@ class Core:
     def deadline(self) -> float:
         """Return the boot time at which :meth:`wake` must be called at the latest, s.
 
-        Never one that has passed: what becomes due by a change of role or phase makes nobody late.
+        It is never in the past: work that a change of role or phase makes due must not count as a stall.
         """
         role: Active | Passive = self.active if self.role is Role.ACTIVE else self.passive
         handover = self.active.handover
@@ -240,9 +234,9 @@ class Core:
         return max(self.now, min(self._next_beat, role.deadline(), handover_at, *others))
 
     def ran_late(self, gap_s: float, now: float) -> list[Effect]:
-        """The loop woke much later than it asked for (frozen, starved, suspended): trust no timer, listen again.
+        """Distrust all timers and listen again after the loop was frozen, starved or suspended.
 
-        A lease that is still valid is kept (rule 17); one that has lapsed is never renewed (rule 11).
+        A valid lease is kept (hard case ``agent_restart``). A lapsed one is never renewed (hard case ``stalls``).
         """
         if self.restart.over:
             return []
@@ -278,12 +272,9 @@ class Core:
         facts: Mapping[str, PortFacts] = {},
         forwards: bool = False,
     ) -> Heartbeat:
-        """Return the content of the next message.
-
-        :param facts: what the agent knows of the ports, by name; ``forwards``: what it knows of the kernel.
-        """
+        """Return the next message, with the agent's ``facts`` by port and whether the kernel ``forwards``."""
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
-        left_s = self.restart.told_left_s(kind, self.renewed_at if holds else None)
+        left_s = self.restart.reported_left_s(kind, self.renewed_at if holds else None)
         return Heartbeat(
             kind=kind,
             role=self.role,
@@ -324,7 +315,7 @@ class Core:
         if path is None:
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
-            path.beats.clear()  # an absence is told as such, not as loss
+            path.beats.clear()  # an outage does not count as packet loss
         path.heard(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
         self.lan.heard(path.path.port, beat)
         self.arbiter.heard(beat.kind, event.echo_at)
@@ -332,7 +323,7 @@ class Core:
             self._peer_asked_at = self.now
             self.do(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
-            return  # it shows that its path works, not that its sender lives: a guest may have withheld it until now
+            return  # the path works, but the sender may be dead: a guest could have delayed the message
         if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
             self.stalls.watch(self.now - self.peer_at)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
@@ -343,15 +334,15 @@ class Core:
         before, self.peer = self.peer, beat
         self.lan.take_macs()
         self.terms.watch(beat.term)
-        if beat.revision not in self.alike:  # it has other addresses, or they are being changed: it may not answer ours
-            self.count_probes_anew()
+        if beat.revision not in self.alike:  # the peer may have other addresses, and not answer for ours
+            self.reset_probe_counts()
         if self.peer_lost:
             self.peer_lost = False
             self.note("peer_back", "info", f"{self.plan.peer_name} is heard again on {event.path}")
             if self.role is Role.ACTIVE:
                 self.do(Announce())  # every regained contact is announced (keepalived #166)
         if self.restart.heard(beat):
-            return  # a goodbye, and no sign that it goes on
+            return  # a shutdown notice is not a sign of life
         self.passive.end_doubt(event.path)
         if beat.role is Role.ACTIVE:
             self.peer_was_active = True
@@ -359,12 +350,12 @@ class Core:
             if self.role is Role.PASSIVE:
                 knew, self.behind = self.behind, self.plan.data and not beat.synchronous
                 if self.behind and not knew:
-                    self.send(MessageType.BEAT)  # the active gateway's commits wait for it to be known
+                    self.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
                 self.data.degraded_since = None
             self.passive.peer_passive_since = None
-            self.passive.peer_lease_until = self.now + told_lease_s(beat)
+            self.passive.peer_lease_until = self.now + reported_lease_s(beat)
         elif self.phase is Phase.LISTENING:
-            self.passive.peer_passive_since = None  # this one may not go first yet
+            self.passive.peer_passive_since = None  # this gateway may not claim yet
         elif (
             self.passive.peer_passive_since is None
             or before is None
@@ -391,7 +382,7 @@ class Core:
             )
 
     def clone_near(self) -> bool:
-        """Return whether a clone has lately been proven to be alive: who claims then may not be alone."""
+        """Return whether a clone was recently proven alive. It could claim at the same time."""
         return self.now - self._clone_at < CLONE_HEARD_S
 
     def _maintenance_set(self, event: events.MaintenanceSet) -> None:
@@ -400,7 +391,7 @@ class Core:
             self.note("maintenance", "info", "Maintenance has begun" if event.on else "Maintenance has ended")
             self.send(MessageType.BEAT)
 
-    # What the roles do ----------------------------------------------------------------------------------
+    # Used by the roles ----------------------------------------------------------------------------------
 
     def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
         self.takeover.release()
@@ -410,20 +401,20 @@ class Core:
         self.active.stop_renewing()
         self.active.out_of_hold = False
         self.passive.burst = self.passive.hold = None
-        self.passive.wait_told = False
+        self.passive.wait_logged = False
         if not keep_handover:
             self.active.end_handover(False, f"This gateway became passive: {why}")
         self.passive.peer_passive_since = None
         self.passive.next_probe = self.now
-        self.count_probes_anew()
+        self.reset_probe_counts()
         self.note("passive", "warning" if not keep_handover else "info", f"Became passive: {why}", evidence)
         if not keep_handover:
             self.send(MessageType.BEAT)
 
-    def count_probes_anew(self) -> None:
-        """What was unanswered before says nothing of the peer as it is now."""
+    def reset_probe_counts(self) -> None:
+        """Discard unanswered probes: they say nothing about the peer's present state."""
         for port in self.ports.values():
-            port.ask_anew()
+            port.reset_probe_count()
 
     def claim(
         self, why: str, evidence: tuple[str, ...], term: Term | None = None, out_of_hold: bool = False,
@@ -431,8 +422,8 @@ class Core:
     ) -> None:
         """Become active.
 
-        :param motive: why the other gateway has handed the role over, if it has.
-        :param released: the other gateway has passed the role on, after it had ended what belongs to it.
+        :param motive: why the peer has handed the role over, if it has.
+        :param released: the peer stopped its active-only services before it handed over.
         """
         if term is None:
             if self.terms.used_up():
@@ -458,7 +449,7 @@ class Core:
         self.terms.watch(term)
 
     def _refuse_claim(self) -> None:
-        """No counter is left for another reign: one that is used twice could undo a later reign."""
+        """Stay passive when the term counter is exhausted: a reused term could override a later one."""
         self.note(
             "terms_used_up", "critical", "This gateway cannot become active: the numbers of reigns are used up",
             ("take both gateways out of the cluster and form it anew: the numbers begin anew then",),
@@ -468,7 +459,7 @@ class Core:
         self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_AGAIN_S
 
     def _forget_peer(self) -> None:
-        """Drop all that is known of a former peer but its term, above which the next ones stay."""
+        """Forget a former peer, except its term: later terms must stay above it."""
         self.peer, self.peer_at, self.peer_lost, self.peer_was_active = None, None, False, False
         self.peer_synchronous, self.behind = None, False
         self.data.forget_peer()
@@ -481,10 +472,10 @@ class Core:
         self.passive.forget_peer()
 
     def _keep_step(self) -> None:
-        """Send our heartbeat together with the peer's if it is due soon: one waking up for both.
+        """Send our heartbeat on receiving the peer's if it is due soon, so that one wake-up serves both.
 
-        An agent's processor time is that of waking up, ten times what it does then (measured). The next one comes a
-        little early, so that the two go first in turn: who goes first wakes up twice.
+        Waking up costs ten times as much as the work itself. The first sender wakes twice, so the next heartbeat is
+        slightly early and the gateways take turns.
         """
         interval_s = self.plan.timing.interval_s
         if self._next_beat - self.now < interval_s / 2:
@@ -493,7 +484,7 @@ class Core:
     def _beat_paths(self) -> tuple[str, ...]:
         """Return the paths of the present heartbeat: half of them in turn while each is heard, else all (empty).
 
-        A peer that asks by probes misses ours: then it gets every heartbeat on every path.
+        A peer that sends probes is missing our heartbeats, so it gets them on every path.
         """
         quiet_s = self.plan.timing.path_down_s
         if len(self.paths) < SPREAD_PATHS or self.now - self._peer_asked_at < quiet_s:
@@ -516,7 +507,7 @@ class Core:
         return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
 
     def peer_mac(self, name: str) -> bytes:
-        """Return the other gateway's MAC on a port: as it signed it, or as it was last known; b"" if never."""
+        """Return the peer's MAC on a port: as it signed it, or as it was last known; b"" if never."""
         index = self.plan.ports.index(name)
         if index < len(reports := self.peer_ports()):
             return reports[index].mac
@@ -525,7 +516,7 @@ class Core:
         return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
 
     def peer_ports(self) -> tuple[PortReport, ...]:
-        """Return what the peer last said of the ports, by their index; nothing if it has other ports or addresses."""
+        """Return the peer's last port reports; empty if it has other ports or addresses."""
         return self.peer.ports if self.peer and self.peer.revision in self.alike else ()
 
     def probe_addresses(self) -> None:
@@ -535,7 +526,7 @@ class Core:
         self.do(ProbeAddresses())
 
     def questions(self) -> int:
-        """Return how many questions in a row must stay unanswered to look like silence."""
+        """Return how many consecutive unanswered probes count as silence."""
         to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
         lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
         return tables.questions(lost, self.plan.timing.burst_probes)

@@ -1,4 +1,4 @@
-"""What goes into the decision core (events) and what comes out of it (effects)."""
+"""The decision core's inputs (events) and outputs (effects)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Severity = Literal["info", "warning", "critical"]
 
 @dataclass(frozen=True)
 class Heard:
-    """An authenticated, fresh message of the other gateway."""
+    """An authenticated, fresh message of the peer."""
 
     path: str
     beat: Heartbeat
@@ -101,9 +101,9 @@ class FailoverRequested:
 
 @dataclass(frozen=True)
 class TakeOverRequested:
-    """An operator ends a hold or a wait of the passive gateway: it is to claim, whatever the other one does.
+    """An operator ends a hold or a wait of the passive gateway: it is to claim, whatever the peer does.
 
-    :param by: who that is, in words.
+    :param by: the operator, as shown in the event log.
     """
 
     by: str
@@ -118,14 +118,14 @@ class RestartRequested:
 
 @dataclass(frozen=True)
 class ReturnBlocked:
-    """What keeps the preferred gateway from taking over again, in words; "": nothing that the core does not know."""
+    """An external reason that blocks failback; "" if there is none."""
 
     why: str
 
 
 @dataclass(frozen=True)
 class SettingsExpected:
-    """The other gateway is about to have other settings in force, perhaps before it can say so."""
+    """The peer is about to have other settings in force, perhaps before it can say so."""
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ class TermsReserved:
 
 @dataclass(frozen=True)
 class DataPromoted:
-    """The database answers to :class:`PromoteData`."""
+    """The database answers :class:`PromoteData`."""
 
     term: Term
     ok: bool
@@ -153,14 +153,14 @@ class DataPromoted:
 
 @dataclass(frozen=True)
 class DataKept:
-    """The database answers to :class:`KeepData`."""
+    """The database answers :class:`KeepData`."""
 
     ok: bool
 
 
 @dataclass(frozen=True)
 class DataYielded:
-    """The database answers to :class:`YieldData`; not ok: it is unsure whether the other gateway has everything."""
+    """The database answers :class:`YieldData`; not ok: it is unsure whether the peer has everything."""
 
     ok: bool
     text: str = ""
@@ -180,14 +180,14 @@ class FollowerSeen:
 
 @dataclass(frozen=True)
 class SynchronousSet:
-    """The database answers to :class:`SetSynchronous`; None: it refused."""
+    """The database answers :class:`SetSynchronous`; None: it refused."""
 
     on: bool | None
 
 
 @dataclass(frozen=True)
 class ServicesReady:
-    """What follows the role answers to :class:`PrepareServices`, or (``retired``) to :class:`RetireServices`."""
+    """The services worker answers :class:`PrepareServices`, or (``retired``) to :class:`RetireServices`."""
 
     term: Term
     retired: bool
@@ -195,9 +195,9 @@ class ServicesReady:
 
 @dataclass(frozen=True)
 class ArbiterAnswered:
-    """The arbiter answers to :class:`AskArbiter`, or does not.
+    """The arbiter answers :class:`AskArbiter`, or does not.
 
-    :param turn: the question's.
+    :param turn: number of the request.
     :param at: when it was sent, boot time in s.
     """
 
@@ -254,7 +254,7 @@ class ProbeAddresses:
 class Claim:
     """Take the addresses with a full lease, all in one batch, and announce them.
 
-    :param released: no other gateway can still run what belongs to the active one only.
+    :param released: the peer's active-only services have certainly stopped.
     """
 
     term: Term
@@ -282,8 +282,8 @@ class Extend:
 class Announce:
     """Send gratuitous ARP and unsolicited neighbour advertisements for all addresses.
 
-    :param again: a repetition, off the critical path: to known neighbours also by unicast, for networks that
-        suppress broadcast ARP (rule 12).
+    :param again: a repetition, off the critical path: to known neighbours also by unicast, for networks that suppress
+        broadcast ARP (hard case ``announcements``).
     """
 
     again: bool = False
@@ -313,7 +313,7 @@ class KeepData:
 
 @dataclass(frozen=True)
 class YieldData:
-    """Refuse writes and wait until the other gateway has the last one; answered by :class:`DataYielded`."""
+    """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`."""
 
 
 @dataclass(frozen=True)
@@ -323,23 +323,23 @@ class DemoteData:
 
 @dataclass(frozen=True)
 class SetSynchronous:
-    """Let commits wait for the other gateway, or no longer; answered by :class:`SynchronousSet`."""
+    """Let commits wait for the peer, or no longer; answered by :class:`SynchronousSet`."""
 
     on: bool
 
 
 @dataclass(frozen=True)
 class PrepareServices:
-    """Do what comes before the addresses; answered by :class:`ServicesReady`."""
+    """Run the services and hooks that precede the addresses; answered by :class:`ServicesReady`."""
 
     term: Term
 
 
 @dataclass(frozen=True)
 class RetireServices:
-    """End what runs on the active gateway only, before a hand-over; answered by :class:`ServicesReady`.
+    """Stop the active-only services before a handover; answered by :class:`ServicesReady`.
 
-    :param why: what the hand-over is for, in words.
+    :param why: what the handover is for, in words.
     """
 
     why: str
@@ -347,7 +347,7 @@ class RetireServices:
 
 @dataclass(frozen=True)
 class KeepServices:
-    """The hand-over has failed: what runs on the active gateway only goes on here."""
+    """Resume the active-only services after a failed handover."""
 
 
 @dataclass(frozen=True)
@@ -359,7 +359,7 @@ class AskArbiter:
 
 @dataclass(frozen=True)
 class LeaveArbiter:
-    """Give back what the arbiter may have granted."""
+    """Return the arbiter's grant, if any."""
 
 
 @dataclass(frozen=True)
@@ -374,7 +374,7 @@ class Note:
 
 @dataclass(frozen=True)
 class HandoverEnded:
-    """A hand-over that this gateway tried has ended."""
+    """A handover that this gateway tried has ended."""
 
     ok: bool
     text: str

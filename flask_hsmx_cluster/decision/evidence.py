@@ -8,31 +8,31 @@ from enum import Enum
 
 from .model import NEVER, Path
 
-#: MACs remembered per port: those of a large hotel, as one that is forgotten has to be learned anew.
+#: MACs kept per port: enough for a large hotel, because a forgotten one must be learned again.
 KEPT = 8192
-#: Who is heard here, and how often, is learned so long beside the other gateway, s. ARP caches refresh each 30-60 s.
+#: Neighbours are learned during this much contact with the peer, s. ARP caches refresh every 30-60 s.
 LEARNED_S = 60.0
-#: Who is read so shortly before a message of the other gateway may have come after it, s.
+#: A frame read this shortly before a message of the peer may have arrived after it, s.
 READ_LATE_S = 0.5
-#: A neighbour that is heard so long after the other gateway last was settles whose end is broken, s.
+#: A neighbour heard this long after the peer's last message proves that the fault is at the peer, s.
 SETTLED_S = 10.0
-#: Strangers heard within this time make a port "one where I hear others", s. ARP caches refresh each 30-60 s.
+#: A port has traffic if a third host was heard within this time, s. ARP caches refresh every 30-60 s.
 STRANGER_FRESH_S = 60.0
-#: Heartbeats kept per path to tell its loss.
+#: Heartbeats kept per path to estimate packet loss.
 LOSS_WINDOW = 50
 #: A conflicting MAC is shown this long after it was last seen, s.
 CONFLICT_SHOWN_S = 30.0
 #: The peer may send frames with its former MAC for so long, s: they are built beforehand, and new ones take a while.
 FORMER_MAC_S = 10.0
-#: Who hears others on a port this long after the peer, and lately, is not the one that is cut off, s.
+#: A port is not cut off if it heard other hosts this long after the peer, and this recently, s.
 ALONE_AFTER_S, ALONE_FRESH_S = 0.1, 10.0
-#: After the other one's end was found broken what it says of this port counts for nothing for this long, s, and three
-#: heartbeats: it asks for the address each 0.5 s, and has not had an answer yet.
+#: The peer's report on a port is ignored for this long plus three heartbeats after it was cut off, s. It probes every
+#: 0.5 s, and has had no answer yet.
 MENDED_S = 0.6
-#: Frames heard so soon after the last answer say nothing of the time since, s: two probes. And who hears again must
-#: have asked again, s: a probe and its answer.
+#: Frames this soon after the last answer prove nothing, s: two probes. A port that hears again needs time for one probe
+#: and its answer, s.
 STILL_ANSWERED_S, ASKED_AGAIN_S = 1.0, 0.6
-#: The virtual IP is asked for each 0.5 s. Who was still heard when it had been silent for so long is no news, s.
+#: A port may be deaf if the virtual IP fell silent this long before the peer did, s. Probes are 0.5 s apart.
 SILENT_BEFORE_S = 1.25
 #: Regular probes of the virtual IP that must stay unanswered before it counts as unseen (0.5 s apart).
 UNSEEN_PROBES = 3
@@ -40,34 +40,30 @@ UNSEEN_PROBES = 3
 UNSEEN_PROBES_ALIVE = 20
 
 
-# Neighbours: who else is heard on a port, and who of them shows that it is still in the network where the two met.
-
-
 class Neighbours:
-    """Somebody is heard in another VLAN, too: there it is this port that guests do not reach.
+    """The hosts that prove that a port is still in the guests' network. A wrong VLAN has traffic too.
 
-    So a neighbour is who was heard here beside the other gateway. Guests come and go, and that one may be off for
-    weeks: once a neighbour has outstayed it, this port was where it belongs, and everybody is one. So is everybody
-    while hardly anybody is known yet.
+    A neighbour is a host that was heard while the peer was. Guests change, and the peer may be off for weeks, so every
+    host counts once a neighbour has outlasted the peer. Every host also counts while learning.
     """
 
     def __init__(self) -> None:
         self._known: OrderedDict[bytes, None] = OrderedDict()
         self._newcomers: OrderedDict[bytes, float] = OrderedDict()  #: and when each was first heard, boot time in s
         self._peer_at: float | None = None
-        self._beside_s = 0.0  #: for so long the other gateway has been heard here, in all
+        self._beside_s = 0.0  #: total time of contact with the peer on this port
         self._settled = False
 
     @property
     def learned(self) -> bool:
-        """Whether it is known who is heard here."""
+        """Whether the learning period is over."""
         return self._beside_s >= LEARNED_S
 
     def __len__(self) -> int:
         return len(self._known) + len(self._newcomers)
 
     def heard(self, mac: bytes, now: float) -> bool:
-        """Take a frame of neither gateway, and return whether it is a neighbour's."""
+        """Record a third host's frame, and return whether it is a neighbour's."""
         if mac in self._known:
             self._known.move_to_end(mac)
             if self._peer_at is not None and now - self._peer_at > SETTLED_S and not self._settled:
@@ -79,9 +75,9 @@ class Neighbours:
         return self._settled or not self.learned
 
     def met(self, now: float, away_s: float) -> None:
-        """The other gateway is heard here, and whoever came before is a neighbour.
+        """Record a message of the peer, and make the hosts heard before it neighbours.
 
-        :param away_s: but for those who came while it was not for so long: this port may have been elsewhere.
+        :param away_s: after a longer gap they are discarded, because the port may have been in another network.
         """
         if self._peer_at is not None and now - self._peer_at <= away_s:
             self._beside_s += now - self._peer_at
@@ -97,7 +93,7 @@ class Neighbours:
         return [*self._known, *self._newcomers][-count:]
 
     def forget_peer(self) -> None:
-        """What a former peer has shown is no proof any more."""
+        """Restart the learning period."""
         self._peer_at, self._beside_s = None, 0.0
 
 
@@ -107,7 +103,7 @@ def _bound(macs: OrderedDict[bytes, None] | OrderedDict[bytes, float]) -> None:
 
 
 class Reading(Enum):
-    """What a port says of the peer's virtual IP."""
+    """The result of probing the peer's virtual IP on a port."""
 
     NO_CARRIER = "no_carrier"
     ANSWERED = "answered"
@@ -117,20 +113,20 @@ class Reading(Enum):
 
 @dataclass
 class PathEvidence:
-    """What one path has shown."""
+    """Observations on one path."""
 
     path: Path
     heard_at: float | None = None
     first_at: float | None = None
     rtt_s: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
-    #: when late heartbeats came, and after how many intervals each was due
+    #: when recent heartbeats came, and after how many intervals each was due
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def heard(self, now: float, rtt_s: float | None, every: int) -> None:
         """Note a message.
 
-        :param every: a paced heartbeat, from which loss is told, comes each so many intervals; 0 for any other message.
+        :param every: intervals between regular heartbeats on this path; 0 for other messages.
         """
         self.heard_at = now
         if self.first_at is None:
@@ -146,15 +142,14 @@ class PathEvidence:
         return float("inf") if self.heard_at is None else now - self.heard_at
 
     def usual_rtt_s(self) -> float:
-        """Return the round trip that four of five messages keep, s.
+        """Return the 80th percentile of the round trip time, s.
 
-        Not the worst of late: one thawed peer answers what has waited for it, and a take-over that waited for such
-        a "round trip" took 320 ms instead of 60 (measured).
+        The maximum would include a thawed peer's late answers, and raise a takeover from 60 to 320 ms.
         """
         return sorted(self.rtts)[len(self.rtts) * 4 // 5] if self.rtts else 0.0
 
     def loss_percent(self, interval_s: float) -> float:
-        """Return the share of late heartbeats that did not arrive."""
+        """Return the share of recent heartbeats that did not arrive."""
         if len(self.beats) < LOSS_WINDOW:
             return 0.0
         (first, _), *later = self.beats
@@ -164,7 +159,7 @@ class PathEvidence:
 
 @dataclass
 class PortEvidence:
-    """What one virtual-IP port has shown."""
+    """Observations on one virtual-IP port."""
 
     port: str
     carrier: bool = False
@@ -177,7 +172,7 @@ class PortEvidence:
     peer_heard_at: float | None = None
     stranger_at: float | None = None
     neighbours: Neighbours = field(default_factory=Neighbours)
-    neighbour_at: float | None = None  #: a stranger was heard who shows that this is the guests' network
+    neighbour_at: float | None = None  #: when a neighbour was last heard
     #: the MAC that the peer signed last, the one before, and when that changed
     signed_mac: bytes = b""
     former_mac: bytes = b""
@@ -213,7 +208,7 @@ class PortEvidence:
         self.not_asked_at = now
         self.unanswered = max(0, self.unanswered - 1)
 
-    def ask_anew(self) -> None:
+    def reset_probe_count(self) -> None:
         """Drop what the silence of the virtual IP has shown so far."""
         self.unanswered = 0
         self.heard_since = None
@@ -231,7 +226,7 @@ class PortEvidence:
         self.signed_mac = self.former_mac = b""
 
     def signed(self, mac: bytes, now: float) -> None:
-        """Take the MAC that the peer says it has here: what was seen of it was no other device."""
+        """Record the peer's signed MAC, and clear conflicts attributed to it."""
         if mac != self.signed_mac:
             self.former_mac, self.signed_mac, self.mac_changed_at = self.signed_mac, mac, now
         self.unsigned.pop(mac, None)
@@ -243,7 +238,7 @@ class PortEvidence:
         return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_S
 
     def heard_stranger(self, mac: bytes, now: float) -> None:
-        """Note that somebody else than the peer was heard."""
+        """Record a frame from a third host."""
         self.stranger_at = now
         if self.neighbours.heard(mac, now):
             self.neighbour_at = now
@@ -259,7 +254,7 @@ class PortEvidence:
     def others_since_peer(self, now: float, silent_s: float) -> bool:
         """Return whether neighbours are heard here, and the peer was not for so long before that.
 
-        Then its end is broken, not this one.
+        The fault is then at the peer's port.
         """
         return (
             self.peer_heard_at is not None
@@ -283,12 +278,12 @@ class PortEvidence:
         return now - self.cut_off_at < 3 * interval_s + MENDED_S
 
     def heard(self, now: float) -> None:
-        """Take note of a frame of anybody else: this port hears."""
+        """Record that this port receives frames."""
         if self.heard_since is None and (self.answered_at is None or now > self.answered_at + STILL_ANSWERED_S):
             self.heard_since = now
 
     def hears_and_asked(self, now: float) -> bool:
-        """Return whether others were heard here after the virtual IP had fallen silent, and it was asked for since."""
+        """Return whether others were heard here after the virtual IP had fallen silent, and it was probed since."""
         return self.heard_since is not None and now - self.heard_since >= ASKED_AGAIN_S
 
     def forwards(self) -> bool:
@@ -299,7 +294,7 @@ class PortEvidence:
         return self.carrier and latest is not None and latest >= self.carrier_since
 
     def readable(self, cold: bool) -> bool:
-        """Return whether silence here is evidence (rule 2 of the hard cases).
+        """Return whether silence here is evidence (hard case ``blind_port``).
 
         :param cold: the peer was never heard as active since this agent started.
         """

@@ -1,9 +1,8 @@
-"""A preferred gateway: once it has been well for long enough, the other one hands the role back to it.
+"""Failback: the role returns to the preferred gateway once that has been healthy for a delay.
 
-The active gateway counts, because it knows both: the other one must be heard, healthy, not in maintenance, and have
-every write, without a pause, for the delay. Then it is handed the role as on request. A return that fails, or does not
-last a day, doubles the delay (rule 19). A reign that an operator has asked for is not ended: the automatic return is
-off until the operator asks for the preferred gateway, changes the setting, or the role moves for another reason.
+The active gateway runs the timer. Throughout the delay the peer must be heard, healthy, out of maintenance and have
+every write. A failback that fails or lasts less than a day doubles the delay (hard case ``reboots``). An operator's
+failover suspends failback until the role moves again or the setting changes.
 """
 
 from __future__ import annotations
@@ -16,36 +15,33 @@ from .model import NEVER, HandoverReason, Role
 if TYPE_CHECKING:
     from .core import Core
 
-#: A return has succeeded if the preferred gateway keeps the role this long, s.
+#: A failback has succeeded if the preferred gateway keeps the role this long, s.
 HELD_S = 24 * 3600.0
 #: The delay is not doubled beyond this, s.
 DELAY_MOST_S = 24 * 3600.0
 
 
 class Failback:
-    """When the other gateway, if it is the preferred one, gets the role back.
-
-    :param core: the brain.
-    """
+    """The timer that hands the role back to a preferred peer."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: this reign is what an operator wanted
+        #: an operator requested this term
         self.asked = core.start.asked
-        #: what keeps operators from moving the role at present, in words; "" if nothing does
+        #: why failovers are blocked; "" if they are not
         self.blocked = ""
-        #: returns in a row that did not last
+        #: consecutive failbacks that did not last
         self.failed = 0
         self._well_since: float | None = None
         self._returned_at = -NEVER
 
     def counts(self) -> bool:
-        """Return whether this gateway is active although the other one is preferred."""
+        """Return whether this gateway is active although the peer is preferred."""
         plan = self.core.plan
         return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
 
     def delay_s(self) -> float:
-        """Return how long the other gateway must be well now, s."""
+        """Return how long the peer must be well now, s."""
         delay_s = self.core.plan.preferred_delay_s
         return max(delay_s, min(delay_s * 2.0**self.failed, DELAY_MOST_S))
 
@@ -56,7 +52,7 @@ class Failback:
         return max(0.0, self._well_since + self.delay_s() - self.core.now)
 
     def why_not(self) -> str:
-        """Return why the time does not run, in words; "" if it does."""
+        """Return why the timer is not running; "" if it does."""
         core, peer = self.core, self.core.peer
         if self.asked:
             return "an operator asked for this gateway"
@@ -90,11 +86,11 @@ class Failback:
         self._returned_at = self.core.now
 
     def refused(self) -> None:
-        """It could not take over again."""
+        """Count a failback that the peer refused."""
         self.failed += 1
 
     def begin(self, motive: HandoverReason | None) -> None:
-        """A reign begins here.
+        """A term begins here.
 
         :param motive: why the role was handed over; None: it was taken.
         """
@@ -108,5 +104,5 @@ class Failback:
             self.failed += 1
 
     def changed(self) -> None:
-        """An operator has changed the setting: it begins anew."""
+        """Reset after a change of the setting."""
         self.asked, self.failed, self._well_since, self._returned_at = False, 0, None, -NEVER

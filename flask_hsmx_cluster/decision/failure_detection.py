@@ -11,33 +11,30 @@ if TYPE_CHECKING:
     from .core import Core
     from .evidence import PortEvidence
 
-#: A conflict is announced against at most this often per port, s (rule 12).
+#: Minimum interval per port between announcements against a conflict, s (hard case ``announcements``).
 CONFLICT_ANNOUNCE_S = 10.0
-#: The other gateway is not heard on a port for so many heartbeats, of which each path may carry every second one.
+#: The peer is absent from a port after this many intervals. A path may carry only every second heartbeat.
 MISSED_BEATS = 2.5
-#: The other gateway's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
+#: The peer's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
 SIGNS_WITHIN_S = 3.0
-#: MACs that wait for that, per port: one is enough for an alarm, and a guest can make up any number.
+#: Unsigned MACs kept per port. One is enough for an alarm, and a guest can forge any number.
 UNSIGNED_MOST = 8
 #: The dead time is longer than the longest stall seen by this factor.
 STALL_MARGIN = 1.25
-#: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow fail-overs for ever.
+#: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow failovers forever.
 STALL_REMEMBERED_S = 3600.0
-#: Settings that are about to come have come by then, s: the other gateway has 12 s for its side of a change.
+#: Announced settings arrive within this time, s. The peer has 12 s to apply a change.
 SETTINGS_EXPECTED_S = 15.0
 
 
 class Lan:
-    """Turns what is seen on the ports into evidence (:mod:`.evidence`) and health.
-
-    :param core: the brain.
-    """
+    """Turns what is seen on the ports into evidence (:mod:`.evidence`) and health."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
 
     def heard(self, name: str, beat: Heartbeat) -> None:
-        """Take a message of the other gateway that came in on a port, which may be one with virtual IPs."""
+        """Record a message of the peer, if it arrived on a watched port."""
         core = self.core
         port = core.ports.get(name)
         if port is not None:
@@ -49,7 +46,7 @@ class Lan:
                 port.both_ways_at = core.now
 
     def carrier(self, event: Carrier) -> None:
-        """Take what the kernel says of a port, or of a cable between the two."""
+        """Handle a carrier change of a watched port or a direct cable."""
         core = self.core
         core.restart.carrier(event.port, event.up)
         port = core.ports.get(event.port)
@@ -64,13 +61,13 @@ class Lan:
                 core.active.move_for_health()
             elif not was and core.role is Role.ACTIVE:
                 core.do(Announce())
-        if not event.up and any(one.path.direct and one.path.port == event.port for one in core.paths.values()):
+        if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
             core.arbiter.carrier_lost()
             if core.phase is Phase.FOLLOWING and core.passive.burst is None:
                 core.passive.begin_burst(f"the carrier of {event.port} is gone", sure=True)
 
     def address_seen(self, event: AddressSeen) -> None:
-        """Somebody has a virtual IP: the other gateway, or a device that is neither."""
+        """Handle an answer for a virtual IP, from the peer or a foreign device."""
         core = self.core
         port = core.ports.get(event.port)
         if port is None:
@@ -90,13 +87,13 @@ class Lan:
                 core.do(Announce())
 
     def take_macs(self) -> None:
-        """Take the MACs that the other gateway has signed in its latest message."""
-        for port, told in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
-            if any(told.mac):
-                port.signed(told.mac, self.core.now)
+        """Record the MACs that the peer has signed in its latest message."""
+        for port, report in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
+            if any(report.mac):
+                port.signed(report.mac, self.core.now)
 
     def _name_conflicts(self, port: PortEvidence) -> None:
-        """Call a MAC another device's once the other gateway has had its time to sign it. Only the alarm waits."""
+        """Report a MAC as foreign once the peer has had time to sign it. Only the alarm is delayed."""
         core = self.core
         for mac, (seen_at, address) in list(port.unsigned.items()):
             if core.now - seen_at < SIGNS_WITHIN_S and (core.peer_fresh() or core.phase is Phase.LISTENING):
@@ -112,13 +109,13 @@ class Lan:
             port.conflict_at, port.conflict_mac = core.now, mac
 
     def stranger(self, event: StrangerSeen) -> None:
-        """Somebody else than the two was heard."""
+        """Record a frame from a third host."""
         port = self.core.ports.get(event.port)
         if port is not None and not port.was_peers(event.mac, self.core.now):
             port.heard_stranger(event.mac, self.core.now)
 
     def watch_health(self) -> None:
-        """Recompute what this gateway sees of its ports for itself."""
+        """Recompute the health of this gateway's ports."""
         core = self.core
         for index, port in enumerate(core.ports.values()):
             if port.unsigned:
@@ -141,41 +138,34 @@ class Lan:
                 core.health.report(Cause(CauseKind.UNSEEN, index), unseen, core.now)
 
     def heard_there_only(self) -> frozenset[Cause]:
-        """Return the address "not seen" on ports where the other gateway hears others, and this one hears nobody."""
-        told = self.core.peer_ports()
+        """Return UNSEEN for each port on which only the peer hears other hosts."""
+        reports = self.core.peer_ports()
         return frozenset(
             Cause(CauseKind.UNSEEN, index)
             for index, port in enumerate(self.core.ports.values())
-            if index < len(told) and told[index].strangers and not port.strangers(self.core.now)
+            if index < len(reports) and reports[index].strangers and not port.strangers(self.core.now)
         )
 
     def peer_dead_ports(self) -> list[str]:
-        """Return the ports on which guests could not reach the other gateway, which cannot know it."""
+        """Return the ports on which guests could not reach the peer, which cannot know it."""
         core = self.core
         down_s = core.plan.timing.path_down_s  # a silence that no loss explains
         return [name for name, port in core.ports.items() if port.others_since_peer(core.now, down_s)]
 
     def peer_causes(self) -> frozenset[Cause]:
-        """Return how ill the other gateway is: as it says, and as is seen from here.
+        """Return the peer's faults: those it reports and those observed here.
 
-        What is seen from here counts for nothing where only the other one reaches a reference address: others may be
-        heard here because this port is in the wrong network.
+        Observations are ignored if only the peer reaches a reference address: our port may be in the wrong network.
         """
         core = self.core
-        told = core.peer.causes if core.peer else frozenset()
-        if Cause(CauseKind.NO_REFERENCE) in core.health.causes - told:
-            return told
-        return told | {Cause(CauseKind.UNSEEN, core.plan.ports.index(name)) for name in self.peer_dead_ports()}
-
-
-# When silence is a death: not while the machine may only stand still, or has other addresses than those asked for.
+        reported = core.peer.causes if core.peer else frozenset()
+        if Cause(CauseKind.NO_REFERENCE) in core.health.causes - reported:
+            return reported
+        return reported | {Cause(CauseKind.UNSEEN, core.plan.ports.index(name)) for name in self.peer_dead_ports()}
 
 
 class Stalls:
-    """For how long the other gateway's whole machine has stood still.
-
-    :param core: the brain.
-    """
+    """Extends the dead time while the peer's machine may be stalled, or may have other addresses."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
@@ -184,9 +174,9 @@ class Stalls:
         self._expects_settings_until = -NEVER
 
     def dead_time_s(self) -> float:
-        """Return how long the peer must be silent at least: longer than any stall of its machine seen (rule 11).
+        """Return the minimum silence before a claim: longer than any stall seen (hard case ``stalls``).
 
-        A lease where it has, or may have, other addresses than those that are asked for: their silence proves nothing.
+        It is a whole lease if the peer may have other addresses, because probes prove nothing then.
         """
         core = self.core
         if core.now < self._expects_settings_until:
@@ -198,18 +188,15 @@ class Stalls:
         return min(self.longest_s * STALL_MARGIN, core.plan.timing.lease_s)
 
     def expect_settings(self) -> None:
-        """The other gateway may change its addresses from now on."""
+        """The peer may change its addresses from now on."""
         self._expects_settings_until = self.core.now + SETTINGS_EXPECTED_S
 
     def settings_are_here(self) -> None:
-        """From now on this gateway asks for those addresses, too."""
+        """From now on this gateway probes those addresses, too."""
         self._expects_settings_until = -NEVER
 
     def watch(self, silent_s: float) -> None:
-        """The peer goes on with the same reign after a silence: if its kernel was silent too, its machine stood still.
-
-        :param silent_s: how long nothing was heard of it.
-        """
+        """Record a stall if the peer resumes its term after ``silent_s``, and its kernel was silent too."""
         core = self.core
         timing = core.plan.timing
         stood_still = timing.suspect_s < silent_s < timing.lease_s and any(

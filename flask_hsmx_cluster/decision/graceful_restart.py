@@ -1,10 +1,9 @@
-"""An agent that is restarted on purpose: its addresses stay where they are, and the other gateway waits for it.
+"""Graceful restart of an agent: the addresses stay, and the peer waits.
 
-The active gateway asks first. Only if the other one has confirmed that it will wait, or there is none, are the right to
-write and the lease of the addresses extended; then it says goodbye, and for how long. Where the other one is not heard
-they are renewed once more, and the ordinary lease must do. The new process goes on with the same reign (rule 17).
-Meanwhile the kernel answers for the addresses. If the new process is not back in time, or if the whole machine is gone,
-the other gateway takes over.
+The active gateway asks first. If the peer agrees, or there is no peer, it extends the write lease and the address
+lease, and sends a shutdown notice with the duration. If the peer is silent, one ordinary lease must suffice. The new
+process continues the term (hard case ``agent_restart``); meanwhile the kernel answers for the addresses. The peer takes
+over if the new process is late or the machine dies.
 """
 
 from __future__ import annotations
@@ -17,38 +16,35 @@ from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, g
 if TYPE_CHECKING:
     from .core import Core
 
-#: The new process has this long, s, unless it is said otherwise, and what may be said.
+#: Time allowed for the new process, s: default, minimum and maximum.
 RESTART_S, RESTART_LEAST_S, RESTART_MOST_S = 15, 5, 60
-#: The database is waited for this long, s. If it does not answer, it refuses writes until the new agent has asked it.
+#: Timeout for extending the write lease, s. After it, the database refuses writes until the new agent runs.
 KEEP_MOST_S = 0.3
-#: Between the offer and the goodbye pass at most some 2 s: what the other gateway waits longer if it hears no goodbye.
+#: Longest time from offer to shutdown notice, s. A peer that misses the notice waits this much longer.
 OFFER_MARGIN_S = 2.0
-#: Why a gateway that must ask an arbiter, and that nobody hears, leases nothing any more.
+#: The refusal if neither the peer nor a required arbiter confirms this gateway.
 UNPROVEN = "The arbiter has not said lately that this gateway may serve"
-#: The goodbye is said so many times over every path.
+#: The shutdown notice is sent this many times over every path.
 GOODBYES = 3
 
 
-def told_lease_s(beat: Heartbeat) -> float:
-    """Return how long the other gateway keeps the addresses, s, as it says: no longer than any lease can be."""
+def reported_lease_s(beat: Heartbeat) -> float:
+    """Return the remaining lease that the peer reports, capped at the longest possible lease, s."""
     return min(beat.lease_left_ms / 1000, RESTART_MOST_S + OFFER_MARGIN_S)
 
 
 class Restart:
-    """This gateway's restart, and the other one's.
-
-    :param core: the brain.
-    """
+    """This gateway's restart, and the peer's."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
         #: how long the new process may take, s; 0 if no restart is under way here
         self.within_s = 0.0
-        #: the other gateway has said that it waits
+        #: the peer has said that it waits
         self.agreed = False
-        #: all is said: this process does nothing any more
+        #: the shutdown notice is sent; this process does nothing more
         self.over = False
-        #: until when the other gateway's agent may be away, boot time in s
+        #: until when the peer's agent may be away, boot time in s
         self.peer_until = -NEVER
         self._peer_said_at = -NEVER
         self._peer_left = False
@@ -56,7 +52,7 @@ class Restart:
         self._extending = False
         self.timeout_at = NEVER
 
-    # Here -----------------------------------------------------------------------------------------------
+    # This gateway ---------------------------------------------------------------------------------------
 
     def begin(self, event: RestartRequested) -> None:
         core = self.core
@@ -76,13 +72,13 @@ class Restart:
         elif not core.arbiter.proven():
             core.do(HandoverEnded(False, UNPROVEN, 0.0))
         else:
-            # Who has not said that it waits may take over: nothing is leased for longer than an agent that dies leaves.
+            # A peer that has not agreed may take over, so the lease must not exceed an ordinary one.
             self.within_s = min(event.within_s, core.plan.timing.lease_s)
             core.active.begin_handover(HandoverReason.RESTART)
             self.confirmed()
 
     def confirmed(self) -> None:
-        """The other gateway waits: the right to write first, it ends before the addresses' lease (rule 14)."""
+        """Extend the write lease first, so that it ends before the address lease (hard case ``database_lease``)."""
         if self.agreed:
             return
         self.agreed = True
@@ -111,7 +107,7 @@ class Restart:
         self.core.do(Extend(self.within_s))
 
     def extended(self) -> None:
-        """The kernel has the long lease. Where it refuses it, the other gateway is told no goodbye."""
+        """Send the shutdown notice, now that the kernel has accepted the long lease."""
         core = self.core
         if not self._extending:
             return
@@ -124,10 +120,8 @@ class Restart:
             self.core.do(Send(MessageType.BYE, motive=HandoverReason.RESTART))
         self.over = True
 
-    def told_left_s(self, kind: MessageType, renewed_at: float | None) -> float:
-        """Return how long the addresses are leased still, s, as this gateway tells the other one; a passive gateway's
-        goodbye tells how long it means to be away.
-        """
+    def reported_left_s(self, kind: MessageType, renewed_at: float | None) -> float:
+        """Return the remaining lease to report, s. A restarting passive gateway reports its planned absence."""
         if renewed_at is None:
             return self.within_s if self.over else 0.0
         lease_s = self.core.leased_s
@@ -138,23 +132,23 @@ class Restart:
         return max(0.0, renewed_at + lease_s - self.core.now)
 
     def end(self) -> None:
-        """The attempt is over; where it succeeded nothing is sent any more."""
+        """Reset after a failed attempt."""
         if not self.over:
             self.within_s, self.agreed, self._extending, self.timeout_at = 0.0, False, False, NEVER
 
-    # There ----------------------------------------------------------------------------------------------
+    # The peer -------------------------------------------------------------------------------------------
 
     def heard(self, beat: Heartbeat) -> bool:
-        """Take what the other gateway says of its own restart; True if that was its goodbye."""
+        """Track the peer's restart. Return True for its shutdown notice."""
         core = self.core
         restarts = beat.motive is HandoverReason.RESTART
         if restarts and beat.kind in (MessageType.OFFER, MessageType.BYE):
-            self.peer_until, self._peer_said_at = core.now + told_lease_s(beat), core.now
+            self.peer_until, self._peer_said_at = core.now + reported_lease_s(beat), core.now
             self._peer_left = beat.kind is MessageType.BYE
         elif (
             beat.kind is MessageType.BEAT
             and not (restarts or beat.listening)
-            # One may be older than our answer to the offer. After a goodbye it is the next agent's, and it has a lease.
+            # A heartbeat may predate our answer to the offer. After the notice, one with a lease is the new agent's.
             and (core.now - self._peer_said_at > OFFER_MARGIN_S or (self._peer_left and beat.lease_left_ms > 0))
         ):
             self.peer_until = -NEVER  # it goes on, or is back
@@ -171,24 +165,21 @@ class Restart:
         return True
 
     def peer_away(self) -> bool:
-        """Return whether the other gateway's agent is being restarted, and has time left."""
+        """Return whether the peer's agent is being restarted, and has time left."""
         return self.core.now < self.peer_until
 
     def peer_grace_s(self) -> float:
-        """Return how long the other gateway's addresses can outlast their lease, s: a restart's long one ends later."""
+        """Return how long the peer's addresses can outlast their lease, s: a restart's long one ends later."""
         extended_s = self.peer_until - self._peer_said_at if self.peer_until > -NEVER else 0.0
         return grace_s(max(self.core.plan.timing.lease_s, extended_s))
 
     def carrier(self, port: str, up: bool) -> None:
-        """Take note of a port's carrier."""
         (self._without_carrier.discard if up else self._without_carrier.add)(port)
 
     def peer_gone(self) -> bool:
-        """Return whether the machine of an agent that restarts is gone, too: its end of every direct cable is dead, and
-        its address does not answer.
+        """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
 
-        That silence alone says less than usual: no heartbeat could contradict it, so a LAN that fails in these
-        seconds would put the address on both.
+        Silence alone is not enough: no heartbeat could contradict it, so a LAN fault would make both gateways active.
         """
         core = self.core
         direct = {path.path.port for path in core.paths.values() if path.path.direct}

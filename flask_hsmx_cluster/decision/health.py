@@ -1,4 +1,4 @@
-"""Health: worse counts at once, better only after a while; and the brake on moves for health (rule 8)."""
+"""Health and failover damping. A fault counts at once, a recovery after a delay (hard case ``health_flapping``)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .model import WEIGHTS, Cause, CauseKind
 BETTER_AFTER_S = 5.0
 #: PostgreSQL is restarted by every upgrade of it. It moves the role only if it is away for this long, s.
 DATABASE_AWAY_S = 10.0
-#: After a move for health the next one waits this long, s; doubled with each further one up to the limit.
+#: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
 MOVE_WAIT_S = 60.0
 MOVE_WAIT_MOST_S = 3600.0
 
@@ -25,9 +25,9 @@ class Health:
     _bad_since: dict[Cause, float] = field(default_factory=dict)
 
     def report(self, cause: Cause, bad: bool, now: float) -> None:
-        """Take a check's present result."""
+        """Record a check's present result."""
         if bad:
-            if cause not in self.causes:  # what comes and goes is bad all the time
+            if cause not in self.causes:  # a flapping check counts as continuously bad
                 self._bad_since[cause] = now
             self.causes.add(cause)
             self._good_since.pop(cause, None)
@@ -40,13 +40,13 @@ class Health:
         return cause in self._good_since
 
     def restarting(self, now: float) -> frozenset[Cause]:
-        """Return the causes that may be a restart, which moves nothing: the database has just gone, or is back."""
+        """Return the causes to ignore as a possible restart: the database has just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
         lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_AWAY_S
         return frozenset({cause} & self.causes if lately or self.mended(cause) else ())
 
     def forget(self, kinds: Collection[CauseKind]) -> None:
-        """Drop causes that the present settings give another meaning; what still holds is reported again."""
+        """Drop causes whose meaning has changed. Those that still apply are reported again."""
         for cause in [cause for cause in self.causes if cause.kind in kinds]:
             self.causes.discard(cause)
             self._good_since.pop(cause, None)
@@ -54,20 +54,17 @@ class Health:
 
 @dataclass
 class FailoverDamping:
-    """Keeps two gateways that are both flapping from throwing the role at each other."""
+    """Limits the rate of failovers between two flapping gateways."""
 
     wait_s: float = 0.0
     not_before: float = float("-inf")
-    _last: int = 0  #: how grave the last move's cause was: a graver one does not wait
-    #: causes for which a move may have been in vain: they move nothing until the active gateway is free of them
+    _last: int = 0  #: weight of the last failover's cause; a heavier cause does not wait
+    #: causes that a failover may not have cured; ignored until the active gateway is free of them
     in_vain: frozenset[Cause] = frozenset()
     _in_vain_until: float = float("-inf")
 
     def moved(self, now: float, causes: frozenset[Cause]) -> None:
-        """Note a move for health, on the gateway that gave and on the one that took.
-
-        :param causes: what the one that gave suffered from.
-        """
+        """Record a health failover, on both gateways. ``causes`` are those of the formerly active one."""
         if now - self.not_before > MOVE_WAIT_MOST_S:
             self.wait_s = 0.0
         self.wait_s = min(max(MOVE_WAIT_S, self.wait_s * 2), MOVE_WAIT_MOST_S)
@@ -77,15 +74,15 @@ class FailoverDamping:
         self._in_vain_until = self.not_before if self.wait_s < MOVE_WAIT_MOST_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
-        """An operator moved the role, a person has looked: what it suffered from does not move it back."""
+        """Reset after an operator's failover. The causes present at that time do not move the role back."""
         self.wait_s, self.not_before = 0.0, float("-inf")
         self.in_vain, self._in_vain_until = common_causes(causes), float("inf")
 
     def blocked(self, now: float) -> frozenset[Cause]:
         """Return the causes for which the role does not move now.
 
-        An address that is not seen is tried on the other gateway again: it may be seen there by now, and guests have
-        nobody. What both kernels refuse, or both firewalls drop, is the settings' fault: a further move cures nothing.
+        An unseen address is retried on the peer, because guests have no gateway meanwhile. An address that both kernels
+        refuse or both firewalls drop is a configuration error, which no failover cures.
         """
         if now < self._in_vain_until:
             return self.in_vain
@@ -97,9 +94,9 @@ class FailoverDamping:
 
 
 def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
-    """Return the causes that may be the network's or the settings' fault, hence the other gateway's, too.
+    """Return the causes that may be the network's or the settings' fault, hence the peer's, too.
 
-    A move may not help then, and must not be tried to and fro.
+    A failover may not help then, and must not be repeated back and forth.
     """
     kinds = (CauseKind.UNSEEN, CauseKind.REFUSED, CauseKind.UNREACHABLE)
     return frozenset(cause for cause in causes if cause.kind in kinds)

@@ -18,17 +18,13 @@ NEVER = float("inf")
 JUST_STARTED = "has just started"
 
 
-# How late Linux removes an address whose lease has ended.
-# IPv4 (``check_lifetime``) and IPv6 (``addrconf_verify_rtnl``) each have one timer for all addresses. It is late for
-# one of two reasons:
-# - It pauses for a second after each run (``ADDRCONF_TIMER_FUZZ_MAX``). Any address that is added, renewed or expires
-#   causes a run, perhaps just before our lease ends.
-# - It is rounded up by at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), and again to a slot of the timer wheel. The slots grow
-#   with the lease.
-
-
 def kernel_late_s(lease_s: float) -> float:
-    """Return how long an address can outlast a lease of this length, s, with any ``CONFIG_HZ`` from 100 to 1000."""
+    """Return how long an address can outlast a lease of this length, s, with any ``CONFIG_HZ`` from 100 to 1000.
+
+    IPv4 (``check_lifetime``) and IPv6 (``addrconf_verify_rtnl``) each have one timer for all addresses. It pauses for a
+    second after each run (``ADDRCONF_TIMER_FUZZ_MAX``), and any address change causes a run. It is also rounded up by
+    at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), then to a slot of the timer wheel. Slots grow with the lease.
+    """
     if lease_s <= 13:
         return 1.1  # the pause, and a slot of 80 ms at 100 Hz
     if lease_s <= 32:
@@ -37,7 +33,7 @@ def kernel_late_s(lease_s: float) -> float:
 
 
 def grace_s(lease_s: float) -> float:
-    """Return how long after the end of the other gateway's lease its addresses are certainly gone, s."""
+    """Return how long after the end of the peer's lease its addresses are certainly gone, s."""
     return kernel_late_s(lease_s) + RENEWAL_LATE_S
 
 
@@ -49,11 +45,11 @@ class Role(IntEnum):
 
 
 class Phase(IntEnum):
-    """What a gateway is doing within its role; shown on the page, never sent."""
+    """A gateway's state within its role; shown on the page, never sent."""
 
     LISTENING = 1  #: just started: listens before its first claim
     FOLLOWING = 2  #: passive, hears the active
-    SUSPECTING = 3  #: all paths silent, a burst of probes is under way
+    SUSPECTING = 3  #: all paths silent, a probe round of probes is under way
     HOLDING = 4  #: heartbeats are gone, but the peer's kernel still answers on the virtual IP
     WAITING = 5  #: would claim, but a gate (blind port, maintenance, references) postpones it
     LEADING = 6  #: active
@@ -84,18 +80,18 @@ class HandoverReason(IntEnum):
 
 
 class ArbiterUse(IntEnum):
-    """Whether a gateway asks an arbiter when it does not hear the other one."""
+    """Whether a gateway asks an arbiter when it does not hear the peer."""
 
     NONE = 0
-    ASKED = 1  #: where it does not answer, as without one
-    REQUIRED = 2  #: where it does not answer, nobody serves
+    ASKED = 1  #: if it does not answer, as without one
+    REQUIRED = 2  #: if it does not answer, nobody serves
 
 
 class ArbiterReply(IntEnum):
-    """What an arbiter says to a gateway that asks whether it may serve."""
+    """The arbiter's reply to a request to serve."""
 
     GRANTED = 1
-    DENIED = 2  #: the other gateway has its word
+    DENIED = 2  #: the peer holds the grant
     SILENT = 3  #: no answer, or none that can be used
 
 
@@ -139,7 +135,7 @@ REFUSED = Cause(CauseKind.REFUSED)
 
 @dataclass(frozen=True, order=True)
 class Term:
-    """Number of a reign: a counter that only grows, made unique by the node that reigns."""
+    """Identifies one period as the active gateway: an increasing counter, made unique by the node id."""
 
     counter: int
     node: str
@@ -149,17 +145,17 @@ class Term:
 
 
 NO_TERM = Term(0, "")
-#: The highest counter: eight bytes on the wire and SQLite's and PostgreSQL's integers have room for it twice.
+#: The highest counter: eight bytes on the wire and SQLite's and PostgreSQL's integers can hold twice as much.
 MOST_TERM = 2**62
 
 
 @dataclass(frozen=True)
 class PortReport:
-    """What a gateway says of one virtual-IP port in its heartbeats.
+    """The state of one virtual-IP port, as sent in heartbeats.
 
     :param mac: the port's MAC, six bytes; an ARP answer speaks for the peer only if it comes from here.
     :param strangers: frames of others than the two gateways were heard here lately.
-    :param peer_seen: heartbeats of the other gateway are heard here.
+    :param peer_seen: heartbeats of the peer are heard here.
     :param unseen: the active's virtual IP does not answer here although strangers are heard.
     :param answered: it has answered here in this gateway's present time as the passive one.
     :param replies: the first of the watched addresses answers a ping or a connection here.
@@ -191,12 +187,12 @@ class Heartbeat:
 
     :param listening: still in its boot hold.
     :param forwards: its kernel forwards IPv4 on all ports with shared networks.
-    :param served: demonstrably served clients since it lost sight of the other gateway.
+    :param served: demonstrably served clients since it lost sight of the peer.
     :param synchronous: what it writes is confirmed by both gateways.
     :param spread: this heartbeat goes over half of the paths, the next one over the others.
-    :param lease_left_ms: how long the kernel would keep the addresses from now, ms; in the offer and the goodbye of a
-        restart until when the agent means to be back.
-    :param position: 0 if its data may be older than the other gateway's, else 1.
+    :param lease_left_ms: how long the kernel would keep the addresses from now, ms; in the offer and the shutdown
+        notice of a restart until when the agent means to be back.
+    :param position: 0 if its data may be older than the peer's, else 1.
     :param revision: revision of the cluster settings in force.
     :param arbiter: how it uses an arbiter.
     """
@@ -228,13 +224,13 @@ class Timing:
     burst_spacing_s: float = 0.006
     lease_s: float = 2.0
     boot_hold_s: float = 3.0
-    #: how much longer a gateway that starts alone listens if its data may be older; NEVER: for ever
+    #: how much longer a gateway that starts alone listens if its data may be older; NEVER: forever
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
     @cached_property
     def suspect_s(self) -> float:
-        """Silence on all paths that starts a burst: a quarter of an interval past the expected beat.
+        """Silence on all paths that starts a probe round: a quarter of an interval past the expected beat.
 
         A suspicion costs five small packets and any answer ends it, so it may come early.
         """
@@ -257,7 +253,7 @@ class Timing:
 
     @cached_property
     def give_up_s(self) -> float:
-        """The same: no address of it is left this long after that proof, even if its agent is dead or frozen."""
+        """Time after that proof by which its addresses are gone, even if its agent is dead or frozen."""
         return self.proof_s + self.lease_s + grace_s(self.lease_s)
 
     @cached_property
@@ -282,14 +278,14 @@ class Path:
 
 @dataclass(frozen=True)
 class Plan:
-    """What the core must know of the settings.
+    """The settings that the core needs.
 
-    :param peer: node id of the other gateway, or "" in a cluster of one.
+    :param peer: node id of the peer, or "" in a cluster of one.
     :param ports: names of the virtual-IP ports; their order is the same on both gateways.
     :param addresses: the virtual IPs on each port, as people read them.
-    :param peer_macs: the other gateway's MAC on each port as it was last known, or b"".
-    :param data: the database is shared, too; ``synchronous``: its commits are to wait for the other gateway.
-    :param services: services, hooks or the like follow the role; ``checks``: names of the host's that may move it.
+    :param peer_macs: the peer's MAC on each port as it was last known, or b"".
+    :param data: the database is shared, too; ``synchronous``: its commits are to wait for the peer.
+    :param services: services, hooks or the like follow the role; ``checks``: the host's checks that may move it.
     :param arbiter: how an arbiter is used.
     :param preferred: the node that gets the role back, ``preferred_delay_s`` after it is well again; "": none.
     """
@@ -321,11 +317,11 @@ class Start:
     :param reserved_to: the last one.
     :param adopt: the term to go on with: same machine boot, addresses still leased.
     :param adopt_until: boot time at which that lease ends, s.
-    :param asked: that reign is what an operator wanted.
+    :param asked: an operator requested that term.
     :param claim: become active at once (this gateway has just created the cluster).
     :param maintenance: it was in maintenance.
-    :param followed: the other gateway was the one that wrote last, as far as this one knows.
-    :param behind: this gateway's data may be older than the other one's.
+    :param followed: the peer was the one that wrote last, as far as this one knows.
+    :param behind: this gateway's data may be older than the peer's.
     :param degraded_since: since when this gateway's writes are confirmed by nobody else, boot time in s, or None.
     """
 

@@ -1,4 +1,4 @@
-"""The passive role: listen, suspect, confirm by a burst, hold, wait, claim."""
+"""The passive role: listen, suspect, confirm by a probe round, hold, wait, claim."""
 
 from __future__ import annotations
 
@@ -27,35 +27,32 @@ from .tables import Standing, Verdict
 if TYPE_CHECKING:
     from .core import Core
 
-#: The passive asks for the virtual IPs this often, always, s (rule 1).
+#: Interval of the regular probes of the virtual IPs, s (hard case ``dead_lan``).
 PROBE_EVERY_S = 0.5
-#: In hold it asks this often, s: ARP inspection disables a port at 15 packets a second (rule 12). In one second
-#: after the end of a lease it asks up to 22 times, if the kernel is late: 44 frames with two addresses on
-#: one port. Slower would be a longer outage; docs/deciding.md says what such a switch needs.
+#: Probe interval in a hold, s. ARP inspection disables a port at 15 packets a second (hard case ``announcements``). The
+#: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/deciding.md).
 HOLD_PROBE_EVERY_S = 0.5
-#: While it waits, its bursts come so seldom that it asks at most this often a second: with two addresses on one port
-#: these are 10 frames.
+#: Probe rate while waiting. Each probe is one frame per address.
 WAIT_PROBES_PER_S = 5
-#: While the kernel may be late to end the lease it asks more often, s.
+#: Probe interval while the peer's kernel is about to end the lease, s.
 EXPIRY_PROBE_EVERY_S = 0.045
-#: Most leases are gone this long after their end, s. Then it slows down, to stay below 50 frames a second.
+#: Most leases are gone this long after their end, s. Probing then slows down, to stay below 50 frames a second.
 OVERDUE_S, OVERDUE_PROBE_EVERY_S = 0.55, 0.075
 #: An address that answered this shortly before a hold counts as seen in it, s.
 SEEN_BEFORE_S = 1.0
-#: Until a machine that may only stand still counts as gone it asks this often, s.
+#: Probe interval while the peer's machine may only be stalled, s.
 STALL_PROBE_EVERY_S = 0.2
-#: Bounds of the time that the last probe of a burst is given, s.
+#: Bounds of the wait for the answer to a round's last probe, s.
 TAIL_LEAST_S, TAIL_MOST_S = 0.005, 0.1
-#: Without any sign of the peer for this many leases, gates open (rule 7).
+#: Without any sign of the peer for this many leases, gates open (hard case ``gates``).
 GATE_LEASES = 3
-#: Of two passives the one that should go first may be unable to (its kernel refuses): the other waits this long, s.
+#: Wait for the winner of a tie between two passive gateways, s. Its kernel may refuse the addresses.
 TIE_PATIENCE_S = 2.0
-#: Who reads the answers to a burst this late asks once more, s: meanwhile its own port may have come back.
+#: A probe round that is evaluated this late is repeated, s: our own port may have recovered meanwhile.
 ANSWERS_STALE_S = 0.1
-#: Where heartbeats had worked on such a port, ARP alone holds for at most this many leases (rule 3).
+#: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
 ARP_ALONE_LEASES = 2
 FORGEABLE = "the address answered for two leases without one authenticated sign of life"
-#: Why a gateway that has a clone claims nothing.
 CLONE_WORDS = "another machine with this gateway's identity is alive and could claim as well"
 
 
@@ -65,10 +62,10 @@ class ProbeRound:
 
     reason: str
     started: float
-    sure: bool = False  #: a carrier is gone, or the peer said goodbye: no stall of its machine
-    heard: bool = False  #: the peer is heard, and says that it has nothing: its kernel is asked
-    anew: bool = False  #: this is the second one: the answers to the first were read late
-    waits: bool = False  #: for the arbiter's word
+    sure: bool = False  #: a lost carrier or a shutdown notice rules out a stall
+    heard: bool = False  #: the peer reports no addresses; the probes check its kernel
+    repeated: bool = False  #: a repetition, because the first round was evaluated late
+    waits: bool = False  #: for the arbiter's reply
     sent: int = 0
     next_at: float = 0.0
 
@@ -84,9 +81,8 @@ class LeaseWait:
 
 
 class Passive:
-    """What a passive gateway does.
+    """The behaviour of a passive gateway.
 
-    :param core: the brain whose role this is.
     :param listen_until: end of the boot hold, boot time in s.
     :param adopting: the term to go on with, if this agent was restarted within its lease.
     """
@@ -103,12 +99,12 @@ class Passive:
         self.peer_passive_since: float | None = None
         self.granted: Heartbeat | None = None
         self.yield_until = self.ready_until = self.wait_until = -NEVER
-        self.ask_listener_at = -NEVER  #: when the kernel of one that listens is asked again, boot time in s
-        self.wait_told = False  #: that it waits has been told, in the present doubt
+        self.ask_listener_at = -NEVER  #: when a listening peer's kernel is probed again
+        self.wait_logged = False  #: the current wait is in the event log
         self.settled = False  #: its boot hold is over, or it has been active
 
     def deadline(self) -> float:
-        """Return when the next probe, the end of a burst step, or a suspicion is due, s."""
+        """Return when the next probe, the end of a probe round step, or a suspicion is due, s."""
         core = self.core
         if self.granted:
             return core.now
@@ -123,21 +119,20 @@ class Passive:
         return self.next_probe
 
     def hold_ends(self) -> float:
-        """Return when this gateway has listened long enough, boot time in s; NEVER if only the other one ends it.
+        """Return when this gateway has listened long enough, boot time in s; NEVER if only the peer ends it.
 
-        One that comes up alone after the other one wrote waits longer: its data may be older, and the other one may
-        come up, too.
+        A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
         """
         if self.waits_for_data():
             return max(self.listen_until, self.boot_until + self.core.plan.timing.stale_wait_s)
         return self.listen_until
 
     def waits_for_data(self) -> bool:
-        """Return whether this gateway has just started, alone, and may have older data than the other one."""
+        """Return whether this gateway has just started, alone, and may have older data than the peer."""
         core = self.core
         return (
             core.phase is Phase.LISTENING
-            and not self.settled  # as who stood still, and listens again
+            and not self.settled  # a gateway also listens after a stall
             and core.start.followed
             and core.behind
             and bool(core.plan.peer)
@@ -163,7 +158,7 @@ class Passive:
             self._answer_offer(beat)
         elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
             self.ready_until = -NEVER
-            self.granted = beat  # used once all that has come in is read: it may have been taken back since
+            self.granted = beat  # used after all input is read: the peer may have withdrawn it
         elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
             self.begin_burst(f"{core.plan.peer_name} said that its agent stops", sure=True)
 
@@ -219,7 +214,7 @@ class Passive:
             return
         if core.now >= self.next_probe - (PROBE_EVERY_S / 4 if core.beats_now else 0):
             self.next_probe = core.now + PROBE_EVERY_S
-            if core.phase is not Phase.WAITING:  # there the bursts ask
+            if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
             if core.now < self.hold_ends():
@@ -275,12 +270,12 @@ class Passive:
             )
 
     def patience_s(self) -> float:
-        """Return how long the gateway that goes first has for it, before the other one does."""
+        """Return how long the loser of a tie waits for the winner to claim."""
         return TIE_PATIENCE_S + 4 * self.core.plan.timing.interval_s
 
-    def begin_burst(self, reason: str, sure: bool = False, heard: bool = False, anew: bool = False) -> None:
+    def begin_burst(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
         core = self.core
-        self.burst = ProbeRound(reason, core.now, sure, heard, anew, next_at=core.now)
+        self.burst = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
         self._burst_step(self.burst)
@@ -301,14 +296,14 @@ class Passive:
             core.send(MessageType.PROBE)
             core.probe_addresses()
             burst.next_at = min(core.now + STALL_PROBE_EVERY_S, core.peer_at + core.stalls.dead_time_s())
-        elif core.now > burst.next_at + ANSWERS_STALE_S and not burst.anew:
-            self.begin_burst(burst.reason, burst.sure, burst.heard, anew=True)
+        elif core.now > burst.next_at + ANSWERS_STALE_S and not burst.repeated:
+            self.begin_burst(burst.reason, burst.sure, burst.heard, repeated=True)
         else:
             self.burst = None
             self._judge(burst)
 
     def _tail_s(self) -> float:
-        """The last probe of a burst is given twice the usual round trip of the slowest path, within bounds."""
+        """The last probe of a probe round is given twice the usual round trip of the slowest path, within bounds."""
         slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
         return min(max(2 * slowest, TAIL_LEAST_S), TAIL_MOST_S)
 
@@ -336,12 +331,12 @@ class Passive:
         barred = False
         if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
             consent = core.arbiter.consents()
-            if consent is None:  # judged again with its answer; if that was slow, the wire is asked again, too
-                self.burst, burst.waits, burst.anew = burst, True, False
+            if consent is None:  # judged again on the reply; after a slow reply the probes are repeated
+                self.burst, burst.waits, burst.repeated = burst, True, False
                 return
             barred = not consent
         evidence = (
-            *self._path_words(burst),
+            *(f"{burst.sent} of {burst.sent} probes unanswered on {name}" for name in core.paths),
             *(self._reading_words(name, reading, burst) for name, reading in readings.items()),
             *((CLONE_WORDS,) if clone else ()),
             *core.arbiter.in_words(),
@@ -360,15 +355,14 @@ class Passive:
             )
         elif verdict is Verdict.HOLD:
             core.note(
-                "hold",
-                "warning",
+                "hold", "warning",
                 f"{core.plan.peer_name}'s heartbeats are gone, but its address answers: somebody alive holds it",
                 evidence,
             )
             self.begin_hold()
         else:
-            if not self.wait_told:
-                self.wait_told = True
+            if not self.wait_logged:
+                self.wait_logged = True
                 why = (
                     "a clone of this gateway is heard"
                     if clone
@@ -383,11 +377,11 @@ class Passive:
                 self.wait_until = core.arbiter.not_before()
 
     def _judge_listener(self, burst: ProbeRound, readings: dict[str, Reading]) -> None:
-        """The other gateway serves nobody, as it says itself, unless its kernel has kept the addresses."""
+        """Claim beside a listening peer, unless its kernel still holds the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
         if tables.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
-            core.claim(burst.reason, tuple(self._reading_words(name, one, burst) for name, one in readings.items()))
+            core.claim(burst.reason, tuple(self._reading_words(name, seen, burst) for name, seen in readings.items()))
         else:
             self.ask_listener_at = core.now + TIE_PATIENCE_S
 
@@ -399,7 +393,7 @@ class Passive:
             core.peer
             and core.peer_at
             and core.peer_at >= burst.started
-            and core.peer.role is Role.ACTIVE  # a higher term of a passive is not yielded to (rule 15)
+            and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
         ):
             core.claim(
                 "the agent was restarted and its lease is still valid",
@@ -410,7 +404,7 @@ class Passive:
             core.takeover.release()
 
     def arbiter_answered(self) -> None:
-        """What waits for the arbiter's word goes on now."""
+        """Resume the probe round or hold that waited for the arbiter."""
         if self.burst:
             self.burst.waits = False
         if self.hold:
@@ -432,7 +426,7 @@ class Passive:
             return
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.clone_near()
-        vouched = max(hold.since, core.restart.peer_until)  # until then its own goodbye speaks for it
+        vouched = max(hold.since, core.restart.peer_until)  # its shutdown notice vouches for it until then
         grace_s = core.restart.peer_grace_s()
         alone = core.now - vouched > max(ARP_ALONE_LEASES * timing.lease_s, grace_s) and self._arp_alone_is_not_enough()
         if alone and may_claim and core.arbiter.consents():
@@ -440,11 +434,10 @@ class Passive:
             core.claim(
                 FORGEABLE,
                 ("an ARP answer alone can be forged: it holds for two leases at most", *core.arbiter.in_words()),
-            )  # nor may what could be forged undo the claim, or a guest could stop every fail-over
+            )  # not out_of_hold: a guest could undo every failover with forged answers
             return
         silent = all(port.unanswered >= questions for port in readable)
-        # Where it was not seen to answer during the hold, on a port that has kept its carrier since, its silence does
-        # not show when the kernel ends the lease.
+        # Silence shows the lease's end only on a port that saw an answer in this hold and has kept its carrier since.
         seen = any(
             (port.answered_at or -NEVER) > max(hold.since - SEEN_BEFORE_S, port.carrier_since) for port in readable
         )
@@ -478,7 +471,7 @@ class Passive:
             hold.next_probe = min(core.now + HOLD_PROBE_EVERY_S, max(hold.expiry, hold.next_probe))
 
     def take_over(self, event: TakeOverRequested) -> None:
-        """An operator has looked, and knows what no wire tells: claim, though the other gateway may serve."""
+        """Claim on an operator's request, although the peer may still be serving."""
         core = self.core
         if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.clone_near():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
@@ -504,13 +497,13 @@ class Passive:
         return EXPIRY_PROBE_EVERY_S if late_s < OVERDUE_S else OVERDUE_PROBE_EVERY_S
 
     def _arp_alone_is_not_enough(self) -> bool:
-        """Heartbeats had worked on such a port, or the peer's MAC was never told: an ARP answer can be anybody's."""
+        """Return whether ARP answers are suspect: heartbeats used to work here, or the peer's MAC is unknown."""
         core = self.core
         heartbeats_had_worked = any(port.both_ways_at is not None for port in core.ports.values())
         return heartbeats_had_worked or not all(core.peer_mac(name) for name in core.ports)
 
     def forget_peer(self) -> None:
-        """Drop what a former peer has led to; an adoption goes on."""
+        """Drop the state caused by a former peer. An adoption continues."""
         core = self.core
         self.hold = self.peer_passive_since = self.granted = None
         self.peer_lease_until = core.now
@@ -530,12 +523,8 @@ class Passive:
             core.note("hold_ended", "info", f"{core.plan.peer_name} is heard again on {path}")
         if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
             core.phase = Phase.FOLLOWING
-            core.count_probes_anew()
-            self.wait_until, self.wait_told = -NEVER, False
-
-    def _path_words(self, burst: ProbeRound) -> list[str]:
-        core = self.core
-        return [f"{burst.sent} of {burst.sent} probes unanswered on {name}" for name in core.paths]
+            core.reset_probe_counts()
+            self.wait_until, self.wait_logged = -NEVER, False
 
     def _reading_words(self, name: str, reading: Reading, burst: ProbeRound) -> str:
         core = self.core
@@ -548,16 +537,16 @@ class Passive:
         }[reading]
 
     def unseen(self, port: PortEvidence) -> bool:
-        """Rule 1: the active is heard, says that it holds the address, and yet nobody answers where others are.
+        """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
 
-        On a lossy network probes fail in a row by chance, but heartbeats still come through. Where the active
-        hears this port, and this port may be the one that hears nothing, somebody else must have been heard since.
+        A lossy network drops several probes in a row, but still passes heartbeats. If the peer hears this port, the
+        port may be deaf itself, so it must have heard another host since.
         """
         if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
             return False
         core = self.core
-        index, told = core.plan.ports.index(port.port), core.peer_ports()
-        heard_there = index < len(told) and told[index].peer_seen
+        index, reports = core.plan.ports.index(port.port), core.peer_ports()
+        heard_there = index < len(reports) and reports[index].peer_seen
         alive_here = port.peer_heard_at is not None and core.now - port.peer_heard_at < core.plan.timing.path_down_s
         return (
             core.role is Role.PASSIVE

@@ -1,4 +1,4 @@
-"""The decision tables. Everything that decides between two gateways stands here, as pure functions."""
+"""The decision tables: pure functions that choose between the two gateways."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from .model import REFUSED, WEIGHTS, ArbiterReply, Cause, CauseKind, HandoverRea
 
 
 class Verdict(Enum):
-    """What an unanswered burst means."""
+    """The outcome of an unanswered probe round."""
 
     CLAIM = "claim"
     HOLD = "hold"
     WAIT = "wait"
-    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim with what works: gates postpone, they do not forbid
+    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim without proof: gates only postpone a claim
 
 
-#: All heartbeats are gone, a full burst was unanswered; each case fits one row. None: it does not matter.
-#: (an answer from the peer on some port, a clone of this gateway is heard, silence on a readable port, a gate is
-#: closed, no sign of the peer for three leases) -> verdict
+#: All heartbeats are gone, a full probe round was unanswered; each case fits one row. None: it does not matter. (an
+#: answer from the peer on some port, a clone of this gateway is heard, silence on a readable port, a gate is closed, no
+#: sign of the peer for three leases) -> verdict
 SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | None, bool | None], Verdict], ...] = (
     ((True, None, None, None, None), Verdict.HOLD),  # somebody alive renews the address: only our links are broken
     ((False, True, None, None, None), Verdict.WAIT),  # the clone could claim as well
@@ -36,7 +36,7 @@ SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | N
 def judge_silence(
     readings: Collection[Reading], gated: bool, clone: bool = False, no_sign: bool = False,
 ) -> Verdict:
-    """Return what to do when all heartbeats are gone and a full burst stayed unanswered.
+    """Return what to do when all heartbeats are gone and a full probe round stayed unanswered.
 
     :param readings: what each virtual-IP port says; evidence is per port, the role is per node.
     :param gated: maintenance, or none of the reference addresses can be reached.
@@ -50,22 +50,17 @@ def judge_silence(
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
 
-#: Where an arbiter is used, a gateway that does not hear the other one asks it: may an active one go on, and may a
-#: passive one whose verdict is "claim" do so? (its word, it is required) -> whether it may
+#: Whether a gateway that does not hear its peer may stay active, or claim: (reply, arbiter is required) -> allowed
 ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
     ((ArbiterReply.GRANTED, None), True),
-    ((ArbiterReply.DENIED, None), False),  # the other one is alive: it serves, or is about to
+    ((ArbiterReply.DENIED, None), False),  # the peer is alive: it serves, or is about to
     ((ArbiterReply.SILENT, False), True),  # as without an arbiter
     ((ArbiterReply.SILENT, True), False),
 )
 
 
 def may_serve_alone(word: ArbiterReply, required: bool) -> bool:
-    """Return whether a gateway that does not hear the other one may serve.
-
-    :param word: what the arbiter says to it.
-    :param required: rather none than two.
-    """
+    """Return whether the arbiter's reply lets a gateway serve without hearing its peer."""
     for (said, want), may in ALONE_TABLE:
         if said is word and want in (None, required):
             return may
@@ -91,7 +86,7 @@ def healthier(mine: frozenset[Cause], theirs: frozenset[Cause]) -> bool:
 
 @dataclass(frozen=True)
 class Standing:
-    """What counts when both are active, or both passive."""
+    """The facts that break a tie between two active or two passive gateways."""
 
     served: bool
     term: Term
@@ -105,15 +100,15 @@ class Standing:
         return cls(beat.served, beat.term, beat.position, beat.causes, node, beat.maintenance)
 
 
-#: So seldom may silence be frames that were lost by chance; and so many questions are enough on any network.
+#: The accepted probability that silence is random loss, and the maximum number of probes.
 BY_CHANCE, QUESTIONS_MOST = 1e-5, 10
 
 
 def questions(lost: float, least: int) -> int:
-    """Return how many questions in a row must stay unanswered to look like silence.
+    """Return how many consecutive unanswered probes count as silence.
 
-    :param lost: the share of frames that are being lost, each way: questions get lost, and so do answers.
-    :param least: where none are lost.
+    :param lost: the share of frames lost in each direction.
+    :param least: the number without loss.
     """
     count, unanswered = least, 1 - (1 - lost) ** 2
     while unanswered**count > BY_CHANCE and count < QUESTIONS_MOST:
@@ -122,10 +117,10 @@ def questions(lost: float, least: int) -> int:
 
 
 def both_active_winner(mine: Standing, theirs: Standing) -> str:
-    """Return the node that stays: who demonstrably served, then the term, data position, health, node id."""
+    """Return the node that stays active. Criteria in order: served guests, term, data position, health, node id."""
 
-    def rank(one: Standing) -> tuple[bool, int, int, int, str]:
-        return (one.served, one.term.counter, one.position, -weight(one.causes), one.node)
+    def rank(gateway: Standing) -> tuple[bool, int, int, int, str]:
+        return (gateway.served, gateway.term.counter, gateway.position, -weight(gateway.causes), gateway.node)
 
     return max(mine, theirs, key=rank).node
 
@@ -133,25 +128,25 @@ def both_active_winner(mine: Standing, theirs: Standing) -> str:
 def both_passive_winner(mine: Standing, theirs: Standing) -> str:
     """Return the node that claims when two passives hear each other.
 
-    Whose kernel does not refuse the addresses, who is not in maintenance, health, data position, term, node id.
+    Criteria in order: kernel accepts the addresses, not in maintenance, health, data position, term, node id.
     """
 
-    def rank(one: Standing) -> tuple[tuple[bool, bool, int, int], int, str]:
-        return (_fitness(one), one.term.counter, one.node)
+    def rank(gateway: Standing) -> tuple[tuple[bool, bool, int, int], int, str]:
+        return (_fitness(gateway), gateway.term.counter, gateway.node)
 
     return max(mine, theirs, key=rank).node
 
 
 def goes_before_a_listener(mine: Standing, theirs: Standing) -> bool:
-    """Return whether a passive gateway claims although the other one, which has just started, listens still.
+    """Return whether a passive gateway claims although the peer, which has just started, listens still.
 
-    It can claim nothing yet, so who waits for it causes an outage. It is waited for where it is the better one.
+    A listening peer cannot claim yet, so waiting prolongs the outage. Only a fitter peer is waited for.
     """
     return _fitness(mine) >= _fitness(theirs)
 
 
-def _fitness(one: Standing) -> tuple[bool, bool, int, int]:
-    return (REFUSED not in one.causes, not one.maintenance, -weight(one.causes), one.position)
+def _fitness(gateway: Standing) -> tuple[bool, bool, int, int]:
+    return (REFUSED not in gateway.causes, not gateway.maintenance, -weight(gateway.causes), gateway.position)
 
 
 def why_not_ready(
@@ -201,11 +196,11 @@ def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
     :param plan: has the names of ports and checks.
     """
 
-    def one(cause: Cause) -> str:
+    def describe(cause: Cause) -> str:
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports
         number = f"{cause.port + 1}" if checked else f"port {cause.port + 1}"
         port = names[cause.port] if cause.port < len(names) else number
         return CAUSE_WORDS[cause.kind].format(port=port)
 
-    return ", ".join(one(cause) for cause in sorted(causes)) or "nothing"
+    return ", ".join(describe(cause) for cause in sorted(causes)) or "nothing"

@@ -1,4 +1,4 @@
-"""What a gateway must remember of its data in case it starts alone: whether it, or the other one, wrote last."""
+"""Records which gateway wrote last, in case this one later starts alone."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ if TYPE_CHECKING:
     from ..agent.store.background_writer import StoreWriter
     from ..decision.core import Core
 
-#: While this gateway has all that the other one has, that is put on disk again this often, s.
+#: Interval of recording that this gateway is in sync, s.
 IN_STEP_EVERY_S = 60.0
 
 
 @dataclass(frozen=True)
 class DataFreshness:
-    """This gateway's data beside the other one's.
+    """This gateway's data compared with the peer's.
 
-    :param followed: the other gateway was the one that wrote last, as far as this one knows.
-    :param behind: this gateway serves although the other one's data may be newer.
-    :param in_step_at: wall time, ISO, at which this gateway last had all that the other one had; "" if not known.
+    :param followed: the peer was the one that wrote last, as far as this one knows.
+    :param behind: this gateway serves although the peer's data may be newer.
+    :param in_step_at: wall time, ISO, at which this gateway last had all that the peer had; "" if not known.
     :param degraded_at: wall time, ISO, since when this gateway, active, confirms its writes alone; "" if it does not.
     """
 
@@ -33,7 +33,7 @@ class DataFreshness:
 
 
 class FreshnessTracker:
-    """Looks at the core once a second, and has the clerk write what is new."""
+    """Checks the core once a second, and stores changes in the background."""
 
     def __init__(self, clerk: StoreWriter) -> None:
         self._clerk = clerk
@@ -46,13 +46,13 @@ class FreshnessTracker:
         return self.known
 
     def tick(self, core: Core, degraded_since: float | None, now: float) -> None:
-        """Note what is new.
+        """Store the freshness if it has changed.
 
         :param degraded_since: since when an active gateway confirms its writes alone, boot time in s, or None.
         """
         found = standing(self.known, core, degraded_since, now, datetime.now(UTC))
-        news = replace(found, in_step_at="") != replace(self.known, in_step_at="")
-        if news or (found != self.known and now - self._written_at >= IN_STEP_EVERY_S):
+        changed = replace(found, in_step_at="") != replace(self.known, in_step_at="")
+        if changed or (found != self.known and now - self._written_at >= IN_STEP_EVERY_S):
             self.known, self._written_at = found, now
             self._clerk.keep("standing", lambda: self._clerk.ledger.remember_standing(found))
 
@@ -60,10 +60,7 @@ class FreshnessTracker:
 def standing(
     known: DataFreshness, core: Core, degraded_since: float | None, now: float, wall: datetime
 ) -> DataFreshness:
-    """Return the present standing.
-
-    :param known: the former one.
-    """
+    """Return the current freshness, given the previous one."""
     if not core.plan.data or not core.plan.peer:
         return DataFreshness()
     present = wall.isoformat(timespec="seconds")
@@ -74,7 +71,7 @@ def standing(
         return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
     if not core.peer_was_active or core.peer_synchronous is None:
         return known
-    # A gateway that has just given up its reign had everything until this moment.
+    # A gateway that has just given up its term had everything until this moment.
     in_step = not core.behind or (not known.followed and core.term != NO_TERM)
     in_step_at = present if in_step else known.in_step_at
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)

@@ -10,15 +10,12 @@ from ..agent.store.background_writer import StoreWriter
 from ..linux.address_lease import AddressLease, Key, SharedAddress
 from ..linux.netlink import KernelAddress, RequestSocket
 
-#: The kernel tells an active gateway nothing of addresses that come with a lifetime: it compares this often, s.
+#: Interval of comparisons, s. An active gateway gets no notifications of added addresses with a lifetime.
 INTERVAL_S = 30.0
 #: The same repair is recorded this often at most, and any repair this often, s.
 SAME_EVENT_INTERVAL_S, EVENT_INTERVAL_S = 600.0, 10.0
-#: A copy that is found so many times within this time, s, is somebody's lasting work.
+#: A copy found this many times within this period, s, is being restored by another program.
 RETURNS, RETURNS_WITHIN_S = 3, 30.0
-
-
-# How the kernel's addresses differ from the shared ones: copies that somebody else has set, and a wrong order.
 
 
 def find_strays(shared: Sequence[SharedAddress], held: Sequence[KernelAddress], active: bool) -> list[KernelAddress]:
@@ -35,10 +32,10 @@ def find_strays(shared: Sequence[SharedAddress], held: Sequence[KernelAddress], 
 
 
 def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress]) -> list[KernelAddress]:
-    """Return the IPv4 addresses that stand before the one that is to be the source in their network.
+    """Return the IPv4 addresses that precede the one that is to be the source in their network.
 
     ``masquerade`` takes a port's first address in the router's network, or else its very first one. The kernel puts a
-    new address last, so the others have to be added anew.
+    new address last, so the others have to be added again.
 
     :param shared: in the order of the settings.
     """
@@ -74,11 +71,11 @@ class Reconciler:
         self.mended = 0
         self._recorded_at, self._recorded = float("-inf"), ""
         self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
-        #: The order of the kernel's addresses that was last found to be as good as it gets.
+        #: The last address order that could not be improved.
         self._settled: list[Key] = []
 
     def run(self, active: bool, now: float) -> bool:
-        """Compare and mend. Return whether an address has come back, and is to be announced.
+        """Compare and repair. Return whether an address has come back, and is to be announced.
 
         :raises NetworkError: the kernel refused.
         """

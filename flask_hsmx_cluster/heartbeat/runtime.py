@@ -1,4 +1,4 @@
-"""One membership at work on the loop's thread: the decision core with its sockets, addresses and frames."""
+"""Connects the decision core to sockets, addresses and workers, on the heartbeat loop's thread."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ CLONE_ANSWER_EVERY_S = 0.2
 CLONE_NOTED_EVERY_S = 60.0
 #: A reference address counts as reached if it was heard within this time, s.
 REFERENCE_FRESH_S = 12.0
-#: A port that is not watched is read this often in a row, once a second: its queue holds no more frames.
+#: Reads per second that drain the queue of an unwatched port.
 READS = 8
-#: So many neighbours on a port are told by unicast at once: ARP inspection counts these too.
+#: Maximum unicast announcements per port at a time: ARP inspection counts them too.
 UNICAST_MOST = 6
-#: Conflicts of addresses are told to the core at most this often per port and MAC, s.
+#: Conflicts of addresses are reported to the core at most this often per port and MAC, s.
 SEEN_EVERY_S = 0.004
 
 
@@ -61,9 +61,9 @@ SEEN_EVERY_S = 0.004
 class WatchedPort:
     """A port by which the peer is watched: its packet socket and the frames of its addresses.
 
-    :param addresses: those that are asked for, and whose answers are evidence.
-    :param shared: all shared ones: whoever else uses one of them is in conflict with it.
-    :param virtual_mac: alike on both gateways. The other one may use it before, or after, this one's settings do.
+    :param addresses: the probed addresses, whose answers are evidence.
+    :param shared: all shared addresses; any other user of one is a conflict.
+    :param virtual_mac: alike on both gateways. The peer may use it before, or after, this one's settings do.
     :param replies: with ``mute``, what the :mod:`.reachability` has found here.
     """
 
@@ -82,30 +82,29 @@ class WatchedPort:
 def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
     """Return the UDP paths by name, and those on their former ends where these are being changed.
 
-    What the other gateway is known to have says which these are; after its last word it may still be a moment behind.
+    The former ends come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
     """
     paths, former = {}, {}
-    for one in plans:
-        paths[one.name] = UdpPath(one.name, one.tag, one.ends)
-        before = one.former or (old.ends_before(one.name, one.ends) if old else None)
+    for plan in plans:
+        paths[plan.name] = UdpPath(plan.name, plan.tag, plan.ends)
+        before = plan.former or (old.ends_before(plan.name, plan.ends) if old else None)
         if before is not None:
-            former[one.name] = UdpPath(one.name, one.tag, before)
+            former[plan.name] = UdpPath(plan.name, plan.tag, before)
     return paths, former
 
 
 @dataclass
 class NodeRuntime:
-    """Everything of one membership that the loop works with.
+    """The loop's resources for one cluster membership.
 
     :param watched: the ports of the core's plan that this machine has, by name.
     :param link_index: index of every port under a path or an address, by name.
-    :param ended: takes the result of a hand-over.
-    :param hear_additions: hear from the kernel of added addresses, or not.
+    :param ended: takes the result of a handover.
+    :param hear_additions: switches the kernel's notifications of added addresses on or off.
     :param missing: ports with networks or aliases that this machine does not have.
-    :param asking: ports that are not watched, but have a reference in their networks: nothing else is asked there.
-    :param dismissed: called when the cluster has gone on without this gateway; perhaps again and again.
-    :param former: the paths of links whose ends are being changed, on the ends that they had: the other gateway may
-        have these still. Heartbeats go over both until it is heard over the new ones.
+    :param asking: unwatched ports on which only reference addresses are probed.
+    :param dismissed: called, possibly repeatedly, when this gateway has been evicted.
+    :param former: paths on the old addresses of changed links; used until the peer is heard on the new ones.
     """
 
     membership: Membership
@@ -145,15 +144,15 @@ class NodeRuntime:
         self.enslaved: dict[str, str] = {}
         self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
         self._renewal_error = ""
-        self._reference_at = boot_time_s()  # none has been asked yet: that is no ill health
+        self._reference_at = boot_time_s()  # not probed yet, which is not a fault
         self.unasked = False
         self._seen: dict[tuple[str, bytes], float] = {}
         self._kept_macs: dict[str, str] = {}
-        self._told_reserved = 0
+        self._reported_reserved = 0
         self.renewal_slowest_s = 0.0
 
     def ends_before(self, name: str, ends: UdpEnds) -> UdpEnds | None:
-        """Return the ends of a path over which the other gateway is heard, if they are not these."""
+        """Return the ends of a path over which the peer is heard, if they are not these."""
         found = self.udp.get(name)
         former = self.former.get(name)
         if former is not None and not former.quiet:
@@ -167,7 +166,6 @@ class NodeRuntime:
     # Input ----------------------------------------------------------------------------------------------
 
     def receive_udp(self, path: UdpPath) -> None:
-        """Take what has arrived on a UDP path."""
         for data in path.receive():
             if not self._message(path.name, path.tag, data):
                 self._refused(path.name, data, path.send)
@@ -175,7 +173,7 @@ class NodeRuntime:
                 self.former[path.name].quiet = path is self.udp[path.name]
 
     def receive_frames(self, port: WatchedPort) -> None:
-        """Take what the wire of a virtual-IP port says."""
+        """Turn the frames received on a watched port into events."""
         now = boot_time_s()
         peer_mac = self.core.peer_mac(port.name)
         peers = (peer_mac, port.virtual_mac or peer_mac)
@@ -183,7 +181,7 @@ class NodeRuntime:
             if isinstance(frame, HeartbeatFrame):
                 path = self.ethernet.get(port.name)
                 if path is not None and self._message(path.name, path.tag, frame.payload):
-                    # The MAC that the peer signed, never the frame's own: that one anybody can put there.
+                    # Use the signed MAC: the frame's source address can be forged.
                     mac = self.core.peer_mac(port.name)
                     path.peer_mac = mac if any(mac) else None
                 else:
@@ -199,11 +197,11 @@ class NodeRuntime:
                         if len(self._seen) > 256:
                             self._seen.clear()
                         self._seen[port.name, frame.mac] = now
-                        # Of the two gateways only the other one is heard here: the virtual MAC is the peer.
+                        # Our own frames are not received, so the virtual MAC is the peer.
                         mac = peer_mac or frame.mac if frame.mac in peers else frame.mac
                         self.tell(events.AddressSeen(port.name, mac, frame.address))
                     continue
-            if frame.mac not in peers and frame.mac[0] & 1 == 0:  # else a group's, hence nobody's
+            if frame.mac not in peers and frame.mac[0] & 1 == 0:  # a multicast MAC is not a host
                 self.tell(events.StrangerSeen(port.name, frame.mac))
 
     def _message(self, name: str, tag: int, data: bytes) -> bool:
@@ -220,17 +218,14 @@ class NodeRuntime:
         return False
 
     def _refused(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
-        """Perhaps it is of a gateway that was replaced, or says that this one was.
-
-        :param send: sends back the way it came.
-        """
+        """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
         if self.dismissal.heard(data, self.codec.incarnation):
             self.dismissed()
         elif answer := self.dismissal.answer(data, path, boot_time_s()):
             send(answer)
 
     def _clone(self, name: str, found: Clone, now: float) -> None:
-        """Our own identity on another machine, or a recording of an earlier run of ours: only a proof tells."""
+        """Challenge a sender with our own identity: it is a clone, or a replay of an earlier run."""
         path = next((path for path in self.ethernet.values() if path.name == name), None)
         if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_EVERY_S:
             self._clone_answered[name] = now
@@ -242,9 +237,7 @@ class NodeRuntime:
         if now - self._clone_noted > CLONE_NOTED_EVERY_S:
             self._clone_noted = now
             self.clerk.record(
-                "clone",
-                "critical",
-                "Another machine uses this gateway's identity",
+                "clone", "critical", "Another machine uses this gateway's identity",
                 (
                     f"a signed heartbeat with our own node id came in on {name}",
                     "was this disk copied? Run `flask cluster leave --force` on the copy and join it anew",
@@ -252,7 +245,7 @@ class NodeRuntime:
             )
 
     def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
-        """Take carrier and address events; mend what is not as it should be."""
+        """Handle carrier and address events, and repair unexpected changes."""
         active, wrong = self.holds(), False
         for kind, _sequence, body in messages:
             if kind in (RTM_NEWLINK, RTM_DELLINK):
@@ -283,7 +276,7 @@ class NodeRuntime:
             self.stale |= any(device == link.device for device, _address in self.lease.keys)
 
     def take_link(self, name: str, link: KernelLink) -> None:
-        """Take what the kernel says of a port beside its carrier."""
+        """Record a port's master device and MAC."""
         self.enslaved.pop(name, None)
         if link.part_of:
             self.enslaved[name] = link.part_of
@@ -294,12 +287,12 @@ class NodeRuntime:
             self.stale = True
 
     def start_clean(self) -> None:
-        """This agent goes on with nothing: neither its predecessor's reign nor its addresses stay."""
-        self._forget_reign()
+        """Discard the previous agent's term and addresses."""
+        self._forget_term()
         self.reconcile()
 
     def reconcile(self) -> None:
-        """Compare the shared addresses in the kernel with what the role demands, and mend the difference."""
+        """Compare the shared addresses in the kernel with what the role demands, and repair the difference."""
         core, now = self.core, boot_time_s()
         if core.restart.over:
             return  # this agent ends, and the addresses have their long lease
@@ -317,28 +310,26 @@ class NodeRuntime:
     # Output ---------------------------------------------------------------------------------------------
 
     def deadline(self) -> float:
-        """Return the boot time at which the loop must turn at the latest, s."""
+        """Return the boot time at which the next turn is due, s."""
         return min(self.core.deadline(), self.announcer.deadline(), self.advertiser.deadline())
 
     def turn(self) -> None:
-        """Do what is due."""
         self.perform(self.core.wake(boot_time_s()))
         now = boot_time_s()
         self.announcer.step(now)
         self.advertiser.step(now)
 
     def take_leave(self) -> None:
-        """This gateway is about to end: where no other one is there, guests are told that they have no router."""
+        """Before shutdown, withdraw the IPv6 router if no peer can take over."""
         core = self.core
         if core.peer_at is None or boot_time_s() - core.peer_at > core.plan.timing.path_down_s:
             self.advertiser.take_leave()
 
     def tell(self, event: events.Event) -> None:
-        """Hand an event to the core and do what it says."""
+        """Pass an event to the core and perform its effects."""
         self.perform(self.core.handle(event, boot_time_s()))
 
     def perform(self, effects: list[events.Effect]) -> None:
-        """Carry out effects in their order."""
         for effect in effects:
             match effect:
                 case events.Send():
@@ -396,7 +387,7 @@ class NodeRuntime:
         beat = self._beat(kind, motive)
         now = boot_time_s()
         paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
-        # All are signed first: they arrive together then, and wake the other gateway once.
+        # All are signed first: they arrive together then, and wake the peer once.
         volley = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
         for path, datagram in volley:
             path.send(datagram)
@@ -412,7 +403,7 @@ class NodeRuntime:
         except NetworkError as error:
             with contextlib.suppress(NetworkError):  # the lease ends by itself
                 self.lease.release()
-            self._forget_reign()
+            self._forget_term()
             self.hear_additions(True)
             self.tell(events.Refused(error.message))
             return
@@ -429,28 +420,24 @@ class NodeRuntime:
             self.lease.release()
         except NetworkError as error:
             self.clerk.record(
-                "release_failed",
-                "critical",
-                f"The addresses could not be released: {error.message}",
+                "release_failed", "critical", f"The addresses could not be released: {error.message}",
                 ("the kernel drops them when their lease ends",),
             )
-        self._forget_reign()
+        self._forget_term()
         self.services.go(PASSIVE, self.core.why, self.core.term)
 
     def remember_reign(self, term: Term) -> None:
-        """Remember a reign, before the kernel has its addresses: what that holds is never of a later one."""
+        """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
         try:
             asked = self.core.preference.asked
             self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
             self.clerk.record(
-                "reign_not_remembered",
-                "warning",
-                f"The present reign could not be remembered: {error.strerror}",
+                "reign_not_remembered", "warning", f"The present reign could not be remembered: {error.strerror}",
                 ("an agent that is started again gives up the addresses first",),
             )
 
-    def _forget_reign(self) -> None:
+    def _forget_term(self) -> None:
         try:
             self.reigns.forget()
         except OSError as error:
@@ -476,10 +463,10 @@ class NodeRuntime:
         self.tell(events.Renewed(after))
         self._report_refusals()
         if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
-            self._announce()  # what the kernel takes again
+            self._announce()  # addresses that the kernel accepts again
 
     def _report_refusals(self) -> None:
-        """Tell the core whether the kernel refuses an address for the second time: once may be a moment's."""
+        """Report an address that the kernel has refused twice. A single refusal may be transient."""
         again = any(refusal.times > 1 for refusal in self.lease.refused.values())
         self.tell(events.HealthReport(REFUSED, again))
 
@@ -507,31 +494,31 @@ class NodeRuntime:
     def _reserve(self, upto: int) -> None:
         def write() -> None:
             self.clerk.ledger.reserve_term(upto)
-            self.clerk.reserved = upto  # told to the core at the next slow tick, perhaps by a later session
+            self.clerk.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
 
         self.clerk.keep("terms", write)
 
     def peer_macs(self) -> dict[str, str]:
-        """Return the MACs of the other gateway's virtual-IP ports as far as they are known, by port name."""
+        """Return the MACs of the peer's virtual-IP ports as far as they are known, by port name."""
         macs = {name: self.core.peer_mac(name) for name in self.watched}
         return {name: mac.hex(":") for name, mac in macs.items() if any(mac)}
 
     def slow_tick(self, now: float) -> None:
-        """Once a second: open paths that were closed, ask the references, take over written reservations."""
+        """Once a second: reopen closed paths, probe the references, and report reserved terms."""
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
             self.clerk.keep("peer_macs", lambda: self.clerk.ledger.remember_peer_macs(macs))
         if self.core.role is Role.PASSIVE:
-            self.services.pet(now)  # an active gateway's is with its renewals
+            self.services.pet(now)  # an active gateway does this with each renewal
         for path in (*self.udp.values(), *self.former.values()):
             path.open()
-        if self.clerk.reserved != self._told_reserved:
-            self._told_reserved = self.clerk.reserved
-            self.tell(events.TermsReserved(self._told_reserved))
+        if self.clerk.reserved != self._reported_reserved:
+            self._reported_reserved = self.clerk.reserved
+            self.tell(events.TermsReserved(self._reported_reserved))
         self._ask_references(now)
 
     def _ask_references(self, now: float) -> None:
-        # Not in the loop's poll: what the upstream network broadcasts wakes nobody.
+        # These sockets are not polled, so upstream broadcasts do not wake the loop.
         frames = (frame for port in self.asking.values() for _ in range(READS) for frame in port.wire.receive())
         if self.references & {frame.address for frame in frames if isinstance(frame, AddressClaim)}:
             self._reference_at = now
@@ -543,7 +530,7 @@ class NodeRuntime:
         self.tell(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
 
     def set_frames(self, frames: dict[str, PortFrames]) -> None:
-        """Take the frames that were built meanwhile; announce if that was waiting for them."""
+        """Install newly built frames, and send the announcements that waited for them."""
         self.frames = frames
         for name, port in (*self.watched.items(), *self.asking.items()):
             port.frames = frames[name]
@@ -560,16 +547,10 @@ class NodeRuntime:
         self.advertiser.close()
 
 
-# One turn of the heartbeat loop, in its order. No clock, no waiting: a simulation takes the same turns.
-
-
 def take_turn(session: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
-    """Distrust all timers after a standstill, hear what has come in, then do what is due.
+    """Run one turn of the loop or the simulator: detect a stall since ``due``, read all input, then run timers.
 
-    Hearing comes before a renewal: what another gateway has said meanwhile must not be overlooked (rule 11).
-
-    :param due: when the turn was to begin, boot time in s.
-    :param readers: each takes what has come in on one descriptor.
+    Input comes first, so that no renewal overlooks a message of the peer (hard case ``stalls``).
     """
     if session is not None and now - due > session.core.plan.timing.late_s:
         session.perform(session.core.ran_late(now - due, now))

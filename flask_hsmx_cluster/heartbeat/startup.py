@@ -1,7 +1,7 @@
 """How an agent starts: its first terms, and the active term that outlives a restart.
 
-A disk may be full or slow just when the role moves. What it says then is of an earlier reign, and an agent that is
-killed and started again would go on with that one, in a term that is over.
+The active term is kept in shared memory. A full or slow disk could hold an outdated term, which a restarted agent would
+then continue.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RESTART_HOLD_S = 1.0
 
 @dataclass(frozen=True)
 class ActiveTerm:
-    """A reign of this gateway.
+    """A term in which this gateway is active.
 
     :param term: its number.
     :param node: this gateway's node id then; ``cluster``: the cluster's id.
@@ -47,7 +47,7 @@ class ActiveTerm:
 
 
 class TermMemory:
-    """Remembers one reign at most.
+    """Remembers one term at most.
 
     :param path: the file, in a directory into which nobody else can write.
     """
@@ -62,9 +62,9 @@ class TermMemory:
         return cls(_own_directory(Path(state_dir, LINK)) / "reign")
 
     def remember(self, reign: ActiveTerm) -> None:
-        """Remember a reign, in place of an earlier one.
+        """Remember a term, in place of an earlier one.
 
-        :raises OSError: it cannot be; nothing is remembered then.
+        :raises OSError: writing failed; nothing is remembered then.
         """
         new = self.path.with_suffix(".new")
         try:
@@ -77,14 +77,14 @@ class TermMemory:
             raise
 
     def forget(self) -> None:
-        """Remember none.
+        """Remove the record.
 
         :raises OSError: it cannot be removed.
         """
         self.path.unlink(missing_ok=True)
 
     def recall(self, node: str, cluster: str) -> ActiveTerm | None:
-        """Return this node's reign in this cluster that has not ended since the machine started, if there is one."""
+        """Return this node's term in this cluster that has not ended since the machine started, if there is one."""
         try:
             written = json.loads(self.path.read_bytes())
             found = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
@@ -96,10 +96,9 @@ class TermMemory:
 
 
 def _own_directory(link: Path) -> Path:
-    """Return the directory in memory to which a link leads; another one if somebody else has taken its name.
+    """Return the shared-memory directory behind a link, or a new one if another user has taken its name.
 
-    Anybody may write into shared memory. So nobody can know the name before the directory is there, and it stays there
-    until the machine ends.
+    Shared memory is world-writable, so the name is unpredictable and the directory stays until reboot.
     """
     with contextlib.suppress(OSError):
         directory = link.readlink()
@@ -117,9 +116,6 @@ def _own_directory(link: Path) -> Path:
     return directory
 
 
-# How an agent comes up: its first terms, and what it goes on with.
-
-
 def stock_terms(clerk: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
     """Reserve this run's first terms on disk, before any could be needed; a restart burns what was left.
 
@@ -132,8 +128,8 @@ def stock_terms(clerk: StoreWriter, draw: Callable[[int], int] = secrets.randbel
         clerk.ledger.reserve_term(upto)
         return before + 1, upto
     except ClusterError as error:
-        # A full disk must not keep a gateway out of its cluster (rule 7). Numbers that no other run of this
-        # gateway is likely to have used keep the terms unique; the core tells that they are not on disk.
+        # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high
+        # probability. The core reports that they are not on disk.
         first = before + 1 + draw(UNWRITTEN_TERMS)
         clerk.record("terms_not_reserved", "critical", f"No terms could be reserved: {error.message}")
         return first, first - 1
@@ -143,7 +139,7 @@ def start_of(
     node: str, terms: tuple[int, int], reign: ActiveTerm | None, valid_s: float, hold_s: float, standing: DataFreshness,
     now: float, claim: bool = False, maintenance: bool = False,
 ) -> Start:  # fmt: skip
-    """Tell the core how this agent comes up: a machine boot, an agent restart, or the birth of a cluster.
+    """Return the core's start conditions after a boot, an agent restart, or the creation of a cluster.
 
     :param terms: as :func:`stock_terms` returned them.
     :param reign: in which this gateway was active when its agent ended, since the machine started.

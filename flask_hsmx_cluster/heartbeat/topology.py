@@ -15,8 +15,6 @@ from ..settings.model import Interface, Settings, timing_of
 from .datagram import MOST_PORTS, Challenges, Codec, EvictionNotice, path_tag
 from .transport import UdpEnds
 
-# What the hot side is told about the cluster that this gateway is a member of.
-
 
 @dataclass(frozen=True)
 class Key:
@@ -41,7 +39,7 @@ class Membership:
     :param claim: True only where a cluster has just been created: become active at once.
     :param digest: digest of the settings revision, hex; tells two revisions of one number apart.
     :param retired: keys that the cluster had before; a gateway that was replaced has one still.
-    :param there: the settings that the other gateway has in force still, where these are others.
+    :param there: the peer's settings, if they still differ.
     """
 
     node_id: str
@@ -58,7 +56,7 @@ class Membership:
 class UdpPlan:
     """A UDP path to be opened.
 
-    :param former: the ends that the other gateway may have still, where they are being changed.
+    :param former: the ends that the peer may have still, where they are being changed.
     """
 
     name: str
@@ -94,69 +92,70 @@ class PlannedAddress:
 def shared_of(settings: Settings) -> list[PlannedAddress]:
     """Return all shared addresses: virtual IPs, then networks, their virtual link-local addresses, then aliases."""
     virtual = {vip.port for vip in settings.virtual_ips if vip.virtual_mac}
-    lans6 = dict.fromkeys(one.port for one in settings.networks if one.address.version == 6)
+    lans6 = dict.fromkeys(lan.port for lan in settings.networks if lan.address.version == 6)
     return [
         *(PlannedAddress(vip.address, vip.port, False, vip.virtual_mac) for vip in settings.virtual_ips),
-        *(PlannedAddress(one.address, one.port, False, one.port in virtual) for one in settings.networks),
+        *(PlannedAddress(lan.address, lan.port, False, lan.port in virtual) for lan in settings.networks),
         *(
             PlannedAddress(virtual_link_local(settings.cluster_id, port), port, False, port in virtual)
             for port in lans6
         ),
-        *(PlannedAddress(one.address, one.port, True, one.port in virtual) for one in settings.aliases),
+        *(PlannedAddress(alias.address, alias.port, True, alias.port in virtual) for alias in settings.aliases),
     ]
 
 
 def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return all shared addresses by port: those of virtual IPs first, then of networks, then of aliases."""
     found: dict[str, list[PlannedAddress]] = {}
-    for one in shared_of(settings):
-        found.setdefault(one.port, []).append(one)
+    for planned in shared_of(settings):
+        found.setdefault(planned.port, []).append(planned)
     return found
 
 
 def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return by which addresses each port is watched, in an order that is the same on both gateways.
 
-    The virtual IPs of a port, else its first network, else its first alias; and so many ports as a heartbeat has room
-    for. What the brain weighs does not grow with a thousand aliases.
+    A port is watched by its virtual IPs, else its first network, else its first alias. Only as many ports as fit in a
+    heartbeat are watched. The core's work therefore does not grow with the number of aliases.
     """
     virtual = {vip.address for vip in settings.virtual_ips}
     ports = list(shared_by_port(settings).items())[:MOST_PORTS]
-    return {name: [one for one in shared if one.address in virtual] or shared[:1] for name, shared in ports}
+    return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
 
 
 def asked_of(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
-    """Return by port which reference addresses are asked for there: those in one of its networks, be it a shared one or
-    the port's own. The port of the upstream router has no shared address, as a rule.
+    """Return the reference addresses to probe on each port: those in one of its shared or own networks.
+
+    The upstream router's port usually has no shared address.
     """
     if not settings.advanced.references:
         return {}
     shared, found = shared_by_port(settings), {}
-    ours = {one.address.ip for some in shared.values() for one in some}
+    ours = {entry.address.ip for entries in shared.values() for entry in entries}
     for name, port in ports.items():
-        networks = [one.address.network for one in shared.get(name, ()) if not one.alias]
+        networks = [entry.address.network for entry in shared.get(name, ()) if not entry.alias]
         networks += [held.interface.network for held in port.addresses if held.interface.ip not in ours]
-        near = [str(one) for one in settings.advanced.references if any(one in network for network in networks)]
+        near = [str(ip) for ip in settings.advanced.references if any(ip in network for network in networks)]
         if near and port.mac.count(":") == 5:  # others have no ARP
             found[name] = near
     return found
 
 
 def advertised_of(settings: Settings) -> dict[str, Advertisement]:
-    """Return by port what router advertisements tell there; all networks of a port are in one."""
+    """Return one router advertisement per port, covering all its networks."""
     found: dict[str, Advertisement] = {}
-    for one in settings.networks:
-        network = one.address.network
-        if not one.advertise or not isinstance(network, IPv6Network):
+    for lan in settings.networks:
+        network = lan.address.network
+        if not lan.advertise or not isinstance(network, IPv6Network):
             continue
-        before = found.get(one.port, Advertisement())
+        before = found.get(lan.port, Advertisement())
         prefixes = {prefix.network: prefix for prefix in before.prefixes}
-        autonomous = one.autonomous or (network in prefixes and prefixes[network].autonomous)
+        autonomous = lan.autonomous or (network in prefixes and prefixes[network].autonomous)
         prefixes[network] = Prefix(network, autonomous)
-        dns = (one.dns,) if isinstance(one.dns, IPv6Address) else ()
-        found[one.port] = Advertisement(
-            tuple(prefixes.values()), before.managed or one.advertise == "dhcp",
-            before.other or one.advertise == "stateless-dhcp", tuple(dict.fromkeys((*before.dns, *dns))),
+        dns = (lan.dns,) if isinstance(lan.dns, IPv6Address) else ()
+        found[lan.port] = Advertisement(
+            tuple(prefixes.values()), before.managed or lan.advertise == "dhcp",
+            before.other or lan.advertise == "stateless-dhcp", tuple(dict.fromkeys((*before.dns, *dns))),
         )  # fmt: skip
     return found
 
@@ -207,12 +206,7 @@ def core_plan(
     membership: Membership, udp_port: int, peer_macs: Mapping[str, str], data: bool = False, synchronous: bool = True,
     services: bool = False, checks: tuple[str, ...] = (), arbiter: ArbiterUse = ArbiterUse.NONE,
 ) -> Plan:  # fmt: skip
-    """Return what the decision core must know.
-
-    :param data: the database is shared, too; ``synchronous``: its commits are to wait for the other gateway.
-    :param services: services, hooks or the like follow the role; ``checks``: the host's that may move it.
-    :param arbiter: how an arbiter is used.
-    """
+    """Return the settings that the core needs. :class:`Plan` describes the parameters."""
     settings = membership.settings
     peer = settings.peer_of(membership.node_id)
     watched = watched_of(settings)
@@ -229,7 +223,7 @@ def core_plan(
             *(Path(path.name, "ethernet", path.port) for path in ethernet_paths(membership)),
         ),
         ports=ports,
-        addresses=tuple(", ".join(str(one.address.ip) for one in shared) for shared in watched.values()),
+        addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
         timing=timing_of(settings.advanced),
         revision=membership.revision,
         data=data,
@@ -258,8 +252,8 @@ def codec_for(membership: Membership, incarnation: bytes) -> Codec:
 
 
 def dismissal_for(membership: Membership) -> EvictionNotice:
-    """Return what tells a gateway of this cluster that it was replaced."""
-    keys, retired = ({key.key_id: key.secret for key in some} for some in (membership.keys, membership.retired))
+    """Return the codec of this cluster's eviction notices."""
+    keys, retired = ({key.key_id: key.secret for key in ring} for ring in (membership.keys, membership.retired))
     return EvictionNotice(_cluster_bytes(membership), keys, retired)
 
 

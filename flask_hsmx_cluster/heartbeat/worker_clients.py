@@ -16,34 +16,33 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 
 log = logging.getLogger(__name__)
-#: The right to write ends this much before the lease of the addresses, s (rule 14).
+#: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
 ENDS_EARLIER_S = 0.1
-#: Open transactions get this long to end in a hand-over, s.
+#: Open transactions get this long to end in a handover, s.
 PATIENCE_S = 0.1
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
-#: The stages, as the process of what follows the role knows them.
+#: The stage names of the services worker.
 BEFORE_ACTIVE, ACTIVE, BEFORE_PASSIVE, PASSIVE = "before_active", "after_active", "before_passive", "after_passive"
-#: The word is kept so much longer than any address could be, s: a leader of etcd that was just deposed, and does not
-#: know it yet, may answer a renewal that the new one does not count.
+#: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
 KEPT_LONGER_S = 2
-#: Characters of why it does not answer.
+#: Maximum length of the arbiter's error text.
 MOST_TEXT = 400
 WORDS = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
 
 
 class DatabaseClient:
-    """Never waits.
+    """A non-blocking client of its worker.
 
     :param link: the replicator; without one, or while it shares nothing, the database is not shared.
-    :param synchronous: commits are to wait for the other gateway.
+    :param synchronous: commits are to wait for the peer.
     """
 
     def __init__(self, link: ReplicatorProcess | None, synchronous: bool = True) -> None:
         self._link = link
         self.synchronous = synchronous
-        self._term = Term(0, "")  #: of the reign for which the right to write was asked last
-        self._granted = Term(0, "")  #: of the reign of which the core was told that it may write
-        #: how the other gateway's database follows, as it was told last
+        self._term = Term(0, "")  #: the last term that requested the write lease
+        self._granted = Term(0, "")  #: the last term reported to the core as writable
+        #: the peer's last replication state
         self.follower: dict[str, Any] = {}
         self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
 
@@ -55,21 +54,21 @@ class DatabaseClient:
         return self._link.fileno() if self._link else None
 
     def promote(self, term: Term, lease_s: float) -> bool:
-        """Ask for the right to write; False if nobody can be asked."""
+        """Ask for the write lease; False if the worker is not running."""
         self._term = term
         return self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
 
     def renew(self, term: Term, lease_s: float) -> bool:
-        """Extend the right to write, together with the addresses' lease; where there is none, it is asked for."""
+        """Extend the write lease with the address lease. A missing one is granted again."""
         self._term = term
         return self._send("renew", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
 
     def keep(self, term: Term, lease_s: float) -> bool:
-        """Extend the right to write over a restart of this agent; it is not asked for where there is none."""
+        """Extend the write lease over a restart of this agent; a missing one is not granted."""
         return self._send("keep", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
 
     def give_up(self) -> bool:
-        """Ask to refuse writes and to wait until the other gateway has the last one."""
+        """Ask to refuse writes and to wait until the peer has the last one."""
         self._granted = Term(0, "")
         return self._send("yield", patience_s=PATIENCE_S, within_s=YIELD_MOST_S)
 
@@ -79,11 +78,11 @@ class DatabaseClient:
         return self._send("demote")
 
     def set_synchronous(self, on: bool) -> bool:
-        """Ask to let commits wait for the other gateway, or no longer."""
+        """Ask to let commits wait for the peer, or no longer."""
         return self._send("set_synchronous", on=on)
 
     def receive(self) -> list[events.Event] | None:
-        """Return what the answers mean for the core; None when the replicator has gone."""
+        """Return the answers as events; None when the replicator has gone."""
         return understood(self._link, self._events)
 
     def _send(self, verb: str, **arguments: Any) -> bool:
@@ -95,7 +94,7 @@ class DatabaseClient:
             return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
         ok, result = bool(message["ok"]), message.get("result") or {}
         text = "" if ok else str(message["error"]["message"])
-        self._say(str(message["verb"]), text)
+        self._log_result(str(message["verb"]), text)
         match message["verb"]:
             case "promote" | "renew" if message["term"] != self._term.counter:
                 return []  # of an earlier reign: it says nothing of this one
@@ -103,7 +102,7 @@ class DatabaseClient:
                 self._granted = self._term if ok else self._granted
                 return [events.DataPromoted(self._term, ok, text), *_synchronous(result)]
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
-                self._granted = self._term  # a right that an agent kept over its restart is one, too
+                self._granted = self._term  # includes a lease kept over a restart
                 return [events.DataPromoted(self._term, True), *_synchronous(result)]
             case "keep":
                 return [events.DataKept(ok and bool(result["kept"]))]
@@ -114,8 +113,8 @@ class DatabaseClient:
                 return [events.SynchronousSet(bool(result["on"]) if ok else None)]
         return []
 
-    def _say(self, verb: str, problem: str) -> None:
-        """Have the log tell of what fails; alarms tell people."""
+    def _log_result(self, verb: str, problem: str) -> None:
+        """Log failures and recoveries. Alarms are raised elsewhere."""
         if problem:
             self._trouble.setdefault(verb, Trouble(log, f"The database takes {verb} again")).failed(
                 f"The database refused {verb}: {problem}")
@@ -127,11 +126,8 @@ def _synchronous(result: dict[str, Any]) -> list[events.Event]:
     return [events.SynchronousSet(bool(result["synchronous"]))] if "synchronous" in result else []
 
 
-# The heartbeat loop's hand on what follows the role: says at which stage this gateway is, hears when it is reached.
-
-
 class ServicesProcess(WorkerProcess):
-    """Starts the process of what follows the role (services, hooks) and talks to it."""
+    """The worker process that runs services and hooks."""
 
     MODULE = "flask_hsmx_cluster.services"
     NAME = WHAT = "The process of services and hooks"
@@ -139,7 +135,7 @@ class ServicesProcess(WorkerProcess):
 
 
 class ServicesClient:
-    """Never waits.
+    """A non-blocking client of its worker.
 
     :param link: the process; without one nothing follows the role.
     :param record: writes to the event log.
@@ -150,38 +146,38 @@ class ServicesClient:
         self._record = record
         self._stage, self._turn, self._reason, self._released = PASSIVE, 0, "", False
         self._term = Term(0, "")
-        #: whether anything follows the role
+        #: whether any service or hook follows the role
         self.follow = False
         #: names of the host's checks that may move the role
         self.checks: tuple[str, ...] = ()
-        #: the stages before addresses come or go for which there is anything to do
+        #: the stages whose completion is waited for
         self.awaited: Collection[str] = ()
 
     def fileno(self) -> int | None:
         return self._link.fileno() if self._link else None
 
     def go(self, stage: str, reason: str, term: Term, released: bool = False) -> bool:
-        """Say that this gateway is at another stage; False if no answer is to be waited for.
+        """Send a new stage; False if no answer is to be waited for.
 
         :param reason: why the role changes, in words.
-        :param released: no other gateway can still run what belongs to the active one only.
+        :param released: the peer's active-only services have certainly stopped.
         """
         self._stage, self._turn, self._reason, self._term = stage, self._turn + 1, reason, term
         self._released = released
-        return self._tell(boot_time_s()) and stage in self.awaited
+        return self._send_stage(boot_time_s()) and stage in self.awaited
 
     def pet(self, at: float) -> None:
-        """Say that the agent is alive, and again at which stage this gateway is.
+        """Feed the worker's watchdog, and repeat the current stage.
 
         :param at: when the addresses' lease was about to be renewed, boot time in s.
         """
-        self._tell(at)
+        self._send_stage(at)
 
     def receive(self) -> list[events.Event] | None:
-        """Return what the answers mean for the core; None when the process has gone."""
+        """Return the answers as events; None when the process has gone."""
         return understood(self._link, self._events)
 
-    def _tell(self, at: float) -> bool:
+    def _send_stage(self, at: float) -> bool:
         return self._link is not None and self._link.send(
             "stage", at, stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter,
             released=self._released,
@@ -196,9 +192,6 @@ class ServicesClient:
         return []
 
 
-# The heartbeat loop's hand on the process that talks to the arbiter. It never waits.
-
-
 class ArbiterProcess(WorkerProcess):
     """Starts the process that talks to the arbiter."""
 
@@ -208,10 +201,10 @@ class ArbiterProcess(WorkerProcess):
 
 
 class ArbiterClient:
-    """Asks, and takes the answers.
+    """A non-blocking client of the arbiter worker.
 
     :param link: the process; None where there is no arbiter.
-    :param required: rather no gateway serves than two.
+    :param required: prefer an outage to two active gateways.
     """
 
     def __init__(self, link: ArbiterProcess | None, required: bool = False) -> None:
@@ -231,12 +224,12 @@ class ArbiterClient:
         return self.link is not None and self.link.send("ask", turn=turn, key=key, owner=node, ttl_s=ttl_s)
 
     def leave(self) -> None:
-        """Give back what was granted. If that is not heard it ends by itself."""
+        """Return the grant. If the message is lost, the grant expires."""
         if self.link is not None:
             self.link.send("leave")
 
     def receive(self) -> list[events.Event] | None:
-        """Return what the answers mean for the core; None when the process has gone."""
+        """Return the answers as events; None when the process has gone."""
         found = understood(self.link, self._events)
         if found is None:
             self.seen(None, "its process is started again")

@@ -1,7 +1,7 @@
 """Synchronous or asynchronous commit: replication lag, flushing, and write throttling.
 
-Only the active gateway ever has a synchronous name, and only while the other one keeps up: a name without a standby
-makes every commit wait for ever, and a wait that is cancelled reports a success that is none.
+Only the active gateway sets a synchronous standby name, and only while the peer keeps up. Without a standby every
+commit would wait forever, and PostgreSQL reports a cancelled wait as success.
 """
 
 from __future__ import annotations
@@ -25,21 +25,20 @@ from .names import FOLLOWS, SUBSCRIPTION, WAITS
 
 _NAME = """SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1"""
 log = logging.getLogger(__name__)
-#: Between two looks at whether commits wait, s. That they begin to is told, and in force within this time.
+#: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
 LOOK_EVERY_S = 0.05
 LOOK_SELDOM_S = 1.0
 _FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE d.datname = current_database() AND subname = %s AND subenabled"""
 _PACE_QUERY = b"""SELECT current_setting('synchronous_standby_names') = %s,
     (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
-#: What is left is to shrink to nothing along a straight line within this time, s; after it only the end will do.
+#: The lag must shrink linearly to zero within this time, s.
 CATCH_UP_S: Final = 5.0
 #: Each transaction is slowed by this much at most, ms.
 MOST_MS: Final = 50
-#: Nobody is slowed any more when what is left has not reached a new low for this long, s: the other gateway stands
-#: still, or so many clients write that it does not help.
+#: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
 GIVE_UP_S: Final = 30.0
-#: A brake that is not renewed within this time ends by itself, s: nobody looks any more.
+#: Throttling expires unless it is renewed within this time, s.
 BRAKE_HOLDS_S: Final = 1.0
 _FOLLOWER_QUERY: Final = b"""
 SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_insert_lsn() AND CASE
@@ -57,7 +56,7 @@ _JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = N
 
 @dataclass(frozen=True)
 class Follower:
-    """The other gateway's subscriptions as the active one sees them.
+    """The peer's subscriptions as the active one sees them.
 
     :param streaming: its synchronous subscription has caught up and streams.
     :param lag_bytes: what it has not confirmed yet.
@@ -88,11 +87,11 @@ def set_name(connection: Connection, standby: str) -> None:
     connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(value))
     connection.execute(b"SELECT pg_reload_conf()")
     if standby == SUBSCRIPTION:
-        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # :mod:`.commit_mode` listens
+        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's Pace listens
 
 
 def follower(connection: Connection, slot: str) -> Follower:
-    """Return how the other gateway follows.
+    """Return how the peer follows.
 
     :param slot: its slot here.
     """
@@ -109,20 +108,16 @@ def follower(connection: Connection, slot: str) -> Follower:
     return Follower(*row) if row else Follower(False, 0, 0, "")
 
 
-# How the apply worker commits: each transaction flushed while somebody waits for it, and none while nobody does.
-# One worker applies what many sessions have written. If it flushes each commit it is slower than four clients without a
-# pause (2,600 against 3,000 transactions a second, measured), and a gateway that is behind would never catch up;
-# without flushing it is six times as fast. So it flushes exactly while the active gateway's commits wait for it.
-# PostgreSQL's worker takes the change at its next transaction, without a restart.
-# Before that, each time that the active gateway's server is reached anew: does it go on from what this gateway has, and
-# this one from what it had itself? If either went back in time, it must not be followed on (rule 6). Only when that was
-# looked at, its commits begin to wait.
-
-
 class Pace:
-    """Keeps the subscription's way of committing, on a thread of its own, for as long as it is enabled.
+    """A thread that makes the apply worker flush each commit only while the peer's commits are synchronous.
 
-    It also disables the subscriptions when a slot that they read from is lost: their workers would try for ever, and
+    A flushing worker is slower than four busy clients (2,600 against 3,000 transactions a second), and would never
+    catch up. Without flushing it is six times as fast. The change needs no restart of the worker.
+
+    On each new connection the thread first checks that neither database went back in time (hard case ``back_in_time``).
+    Commits become synchronous only after that check.
+
+    It also disables the subscriptions when a slot that they read from is lost: their workers would try forever, and
     only a rejoin helps.
 
     :param slots: names of those slots.
@@ -140,9 +135,9 @@ class Pace:
         self._parted = Trouble(log, "This gateway's data goes on from the active one's again")
 
     def keep(self, anew: bool = False) -> None:
-        """Begin, unless it is under way.
+        """Start the thread unless it is running.
 
-        :param anew: the other gateway was away: what is under way may wait for an answer that never comes.
+        :param anew: replace a running thread, which may hang on a connection from before the peer's absence.
         """
         if anew or self._thread is None or not self._thread.is_alive():
             self._thread = threading.Thread(target=self._run, name="pace", daemon=True)
@@ -157,7 +152,7 @@ class Pace:
             log.debug("%s", error.message)  # tried again with the next tending
 
     def _may_follow(self, own: Connection, peer: Connection) -> bool:
-        """Look whether each gateway's data has gone on from what the other one has of it; if not, a rejoin compares."""
+        """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
         timelines.begin(own)
         streams, begun = subscriptions.streams(own), timelines.numbered(peer)
         reasons = [timelines.went_back(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
@@ -170,19 +165,19 @@ class Pace:
         if there or here:
             subscriptions.disable(own)
             return False
-        if not begun:  # its server has just started: what it has in its log may not tell yet
+        if not begun:  # the peer's server has just started; its WAL may be inconclusive
             return False
         peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
         return bool(streams)
 
     def _keep(self, own: Connection, peer: Connection) -> None:
-        before, told_at = False, -LOOK_SELDOM_S
+        before, notified_at = False, -LOOK_SELDOM_S
 
-        def told(_: object) -> None:
-            nonlocal told_at
-            told_at = time.monotonic()
+        def notified(_: object) -> None:
+            nonlocal notified_at
+            notified_at = time.monotonic()
 
-        peer.add_notify_handler(told)
+        peer.add_notify_handler(notified)
         peer.execute(sql.SQL("LISTEN {}").format(sql.Identifier(WAITS)))
         while self._thread is threading.current_thread():
             flushes = fetch_one(own, _FLUSHES.decode(), SUBSCRIPTION)
@@ -199,11 +194,11 @@ class Pace:
                 subscriptions.disable(own)
                 return
             self._parted.over()
-            # A gateway that hands over clears the name, and this one is being promoted: it is not to be held up.
+            # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.
             if waits != flushes and (waits or not before):
                 flush_each_commit(own, waits)
             before = waits
-            if not waits and time.monotonic() - told_at < LOOK_SELDOM_S:
+            if not waits and time.monotonic() - notified_at < LOOK_SELDOM_S:
                 time.sleep(LOOK_EVERY_S)  # it is in force in a moment
             else:
                 select.select([peer], [], [], LOOK_SELDOM_S)
@@ -217,19 +212,11 @@ def flush_each_commit(own: Connection, on: bool) -> None:
             sql.Identifier(SUBSCRIPTION), sql.Literal("on" if on else "off")))
 
 
-# By how much writers are slowed while the other gateway does not catch up with them.
-# While commits wait for the other gateway, that holds writers to its pace. While they do not, nothing does: clients
-# that never pause may write more than it applies, and it would be behind for ever. Then each transaction that writes
-# shared data is slowed a little (:func:`.write_fence.brake`), by as much as is needed and no more.
-# Pure: :mod:`.commit_mode` looks, and carries it out.
-
-
 class WriteThrottle:
-    """Finds the brake, look by look.
+    """Computes the delay per transaction that lets a lagging peer catch up during asynchronous commits.
 
-    It doubles with each look that finds more left than the line allows, and halves with each other one. What the other
-    gateway has applied is told late while it is busy, by up to half of ``wal_sender_timeout``: it is then a little
-    higher than need be.
+    The delay doubles while the lag is above the line to ``CATCH_UP_S``, and halves otherwise. A busy peer reports its
+    position up to half of ``wal_sender_timeout`` late, so the delay may be slightly too high.
     """
 
     def __init__(self) -> None:
@@ -244,7 +231,7 @@ class WriteThrottle:
 
         :param at: monotonic time, s.
         :param written: position of this gateway's log, bytes.
-        :param applied: up to where the other one has applied it; None: it is not to be waited for.
+        :param applied: up to where the peer has applied it; None: it is not to be waited for.
         """
         before, self._written = self._written, written
         if applied is None or before is None or applied >= before:  # it has what was written at the last look
@@ -265,11 +252,8 @@ class WriteThrottle:
         return self.ms
 
 
-# How the other gateway's database follows, as the active one sees it, several times a second.
-
-
 class FollowerMonitor:
-    """Looks how the other gateway follows, and slows writers while it does not catch up.
+    """Monitors the peer's replication on the active gateway, and throttles writers while it lags.
 
     :param connection: returns the present thread's connection to this gateway's database.
     :param setup: returns the set-up.
@@ -278,17 +262,15 @@ class FollowerMonitor:
     def __init__(self, connection: Callable[[], Connection], setup: Callable[[], ReplicatorConfig]) -> None:
         self._connection, self._setup = connection, setup
         self._seen_lsn = "0/0"
-        self._brake = WriteThrottle()
-        self._braked_ms: int | None = None  #: what the database was told last
+        self._throttle = WriteThrottle()
+        self._throttled_ms: int | None = None  #: the delay last set in the database
 
     def look(self) -> dict[str, Any]:
-        """Return how the other gateway follows; *caught up*: it has what was written at the last look; *filled*: it
-        is not being filled for the first time; *brake_ms*: by how much each write is slowed until it has caught up.
+        """Return the peer's replication state.
 
-        That is: confirmed, while commits wait for it. While they do not, it does not flush every commit
-        (:mod:`.commit_mode`): it is enough that it has applied it, and confirms as soon as they wait. Before they begin
-        to, it must have seen that this database goes on from what it has; a position ahead of our log tells that it
-        does not.
+        ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
+        writes up to the previous call. With asynchronous commits, applying them is enough, provided that the peer has
+        passed the check in :class:`Pace` and is not ahead of our WAL.
         """
         connection, setup = self._connection(), self._setup()
         slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
@@ -297,8 +279,8 @@ class FollowerMonitor:
             _FOLLOWER_QUERY, (self._seen_lsn, FOLLOWS, self._seen_lsn, slot), prepare=True
         ).fetchone()
         seen_lsn, follows, joined, written, applied = row or ("0/0", False, None, 0, None)
-        # Only once it is on disk here that the other one has been filled may commits wait for it: else this gateway,
-        # lost and back, would be filled anew, and what it alone has would not go to quarantine.
+        # Commits may wait only once the peer's initial copy is recorded here. Otherwise this gateway would be
+        # overwritten after a crash, and its unreplicated writes would not be quarantined.
         caught_up = bool(found.streaming and follows and joined)
         system = setup.peer.system if setup.peer is not None else ""
         if found.streaming and row and system and joined != system:
@@ -309,10 +291,10 @@ class FollowerMonitor:
         return {**found.__dict__, "caught_up": caught_up, "filled": bool(row is None or joined), "brake_ms": brake_ms}
 
     def _slow(self, connection: Connection, written: int, applied: int | None) -> int:
-        ms = self._brake.look(time.monotonic(), written, applied)
-        if ms or ms != self._braked_ms:
+        ms = self._throttle.look(time.monotonic(), written, applied)
+        if ms or ms != self._throttled_ms:
             write_fence.brake(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + BRAKE_HOLDS_S)
-        if bool(ms) != bool(self._braked_ms):
+        if bool(ms) != bool(self._throttled_ms):
             log.info("Writes are slowed until the other gateway has caught up" if ms else "Writes are not slowed")
-        self._braked_ms = ms
+        self._throttled_ms = ms
         return ms

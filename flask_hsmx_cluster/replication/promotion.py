@@ -1,4 +1,4 @@
-"""Becoming the gateway that writes, and ceasing to be it."""
+"""Promotion and demotion of this gateway's database."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from .names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .scope import Scope
 from .sequences import Sequences
 
-#: Between two looks at what is to end, s.
+#: Polling interval, s.
 LOOK_EVERY_S = 0.001
-#: An apply worker, or a session, that has not ended its transaction by then keeps this gateway from its role, s.
+#: Timeout for a terminated apply worker or session to exit, s.
 END_MOST_S = 1.0
 
 #: A position before every other one.
 NOWHERE = "0/0"
-# A reign is promoted again after a crash of the server and after a hand-over that failed: it began where it began.
+# A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
 SET term = %s, fork_lsn = greatest(%s::pg_lsn, %s::pg_lsn), fork_bulk_lsn = greatest(%s::pg_lsn, %s::pg_lsn),
     own_lsn = pg_current_wal_insert_lsn()
 WHERE term <> %s RETURNING own_lsn::text"""
 _REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
-#: By subscription: what is applied here, and up to where its worker has told the other gateway that all is.
+#: By subscription: the applied position, and the position reported to the peer.
 _REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, false)::text, latest_end_lsn::text
 FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
-# Not an ALTER to the driver: after one it would forget all prepared statements.
+# The DO block hides ALTER from psycopg, which would discard all prepared statements.
 _DISABLE = b"""DO $$ DECLARE name text; BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
     FOR name IN SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
@@ -64,10 +64,10 @@ _warm: WeakSet[Connection] = WeakSet()
 
 @dataclass(frozen=True)
 class Fork:
-    """Where this gateway's data parted from the other one's.
+    """Where this gateway's data diverged from the peer's.
 
-    :param lsn: last position of the other gateway's WAL that was applied here, as text; "0/0" if nothing ever was.
-    :param own_lsn: position of this gateway's own WAL then: what comes after it is new to the other one.
+    :param lsn: last position of the peer's WAL that was applied here, as text; "0/0" if nothing ever was.
+    :param own_lsn: position of this gateway's own WAL then: what comes after it is new to the peer.
     """
 
     term: int
@@ -79,15 +79,14 @@ class Fork:
 def promote(
     connection: Connection, sequences: Sequences, term: int, until_s: float, known: Mapping[str, str] | None = None
 ) -> Fork:
-    """Make this gateway the one that writes, whatever the state of the other one.
+    """Make the database writable, whatever the peer's state.
 
-    Nothing more of the other one's is applied, the positions of both WALs are kept, sequences are moved past what it
-    used, and the lease is granted. No step waits for another transaction. :func:`settle` does the rest later, off the
-    critical path.
+    Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
+    another transaction. :func:`settle` does the rest, off the critical path.
 
     :param until_s: boot time at which the lease ends, s.
-    :param known: by subscription, a position of the other gateway's WAL up to which all is applied here, as was seen
-        earlier. A worker that has gone tells none, and an origin tells only of transactions since the first copy.
+    :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
+        only transactions since the initial copy.
     """
     with failures("The database cannot be made writable"):
         [(copying, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
@@ -98,20 +97,19 @@ def promote(
             )
         if following:
             _end(connection, _FOLLOWING)
-        told = {**(known or {}), **{name: told for name, _, told in _reached(connection) if told != NOWHERE}}
+        reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}
         connection.execute(_DISABLE)
-        # At the start of a transaction a worker takes note of what was committed before, so also that its subscription
-        # is disabled. One that is idle ends by itself, later: its end takes processor time that a promotion needs
-        # (10 ms), and 1 s while the other gateway is frozen.
+        # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
+        # would cost 10 ms, or 1 s if the peer is frozen.
         _end(connection, _APPLYING)
         applied = {name: lsn for name, lsn, _ in _reached(connection)}
         main, bulk = (applied.get(name, NOWHERE) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
-            # It need not wait for the disk: whatever is acknowledged in this reign stands behind it in the log.
+            # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
             connection.execute(b"SET LOCAL synchronous_commit = off", prepare=True)
             row = None
             if applied:
-                reached = (main, told.get(SUBSCRIPTION), bulk, told.get(SUBSCRIPTION_BULK))
+                reached = (main, reported.get(SUBSCRIPTION), bulk, reported.get(SUBSCRIPTION_BULK))
                 row = connection.execute(_REMEMBER_FORK, (term, *reached, term), prepare=True).fetchone()
                 sequences.move(connection)
             if row is None:
@@ -122,11 +120,11 @@ def promote(
 
 def _reached(connection: Connection) -> list[tuple[str, str, str]]:
     rows = connection.execute(_REACHED, prepare=True).fetchall()
-    return [(name, applied or NOWHERE, told or NOWHERE) for name, applied, told in rows]
+    return [(name, applied or NOWHERE, reported or NOWHERE) for name, applied, reported in rows]
 
 
 def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
-    """After a promotion: let the fork slots begin where this reign began, and forget the subscriptions.
+    """After a promotion: let the fork slots begin where this term began, and forget the subscriptions.
 
     Until then a rejoin must not begin. Does nothing where nothing is left to do, so that it can be repeated.
 
@@ -138,7 +136,7 @@ def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
         own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
         if own_lsn and peer_id:
             if fetch_one(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
-                # The promotion did not wait for the disk, and no slot is moved past what is there.
+                # The promotion was not flushed, and slots cannot advance past the flushed position.
                 connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
             subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
         if subscriptions.streams(connection):
@@ -148,10 +146,7 @@ def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
 
 
 def rehearse(connection: Connection, sequences: Sequences) -> None:
-    """On a passive gateway, every second, on the connection that promotes: keep the sequences ahead.
-
-    What takes long to plan is planned that way.
-    """
+    """Prepare a promotion's statements and keep the sequences ahead. Runs every second on the promoting connection."""
     with failures("The database cannot be made ready for a take-over"):
         for statement in (_OBSTACLES, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
@@ -164,10 +159,7 @@ def rehearse(connection: Connection, sequences: Sequences) -> None:
 
 
 def _end(connection: Connection, sessions: bytes) -> None:
-    """End what writes the other gateway's rows here, and wait until it is gone.
-
-    :param sessions: the statement that finds it.
-    """
+    """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
     deadline = time.monotonic() + END_MOST_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
@@ -177,12 +169,12 @@ def _end(connection: Connection, sessions: bytes) -> None:
 
 
 def demote(connection: Connection, patience_s: float) -> bool:
-    """Let nobody write shared data here any more, and acknowledge nothing that the other gateway does not have.
+    """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
 
-    Open transactions get that much time to end, then their sessions are ended. A commit that waits for the other
-    gateway is not told "success" (rule 5): before the synchronous name is cleared, no session is left in a transaction.
+    Sessions still in a transaction after ``patience_s`` are terminated. The synchronous standby name is cleared only
+    afterwards, because that reports success to waiting commits (hard case ``demotion``).
 
-    :return: whether the other gateway had confirmed everything in time (if commits were synchronous at all).
+    :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
     """
     with failures("The database cannot be made read-only"):
         write_fence.revoke(connection)
@@ -200,10 +192,9 @@ def demote(connection: Connection, patience_s: float) -> bool:
 
 
 def give_up(connection: Connection, patience_s: float) -> bool:
-    """Refuse writes for a hand-over; False if a transaction did not end in time, and this gateway was demoted at once.
+    """Refuse writes for a handover; False if a transaction did not end in time, and this gateway was demoted at once.
 
-    If True, whoever still commits wrote nothing shared: the synchronous name can be cleared when all is confirmed, and
-    no session has to end.
+    If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
     """
     with failures("The database cannot be made read-only"):
         write_fence.revoke(connection)
@@ -214,13 +205,13 @@ def give_up(connection: Connection, patience_s: float) -> bool:
 
 
 def rehearse_giving_up(connection: Connection) -> None:
-    """On an active gateway, with each renewal: let be planned what a hand-over asks while writes are refused."""
+    """Keep prepared the queries that a handover runs while writes are refused. Runs with each renewal."""
     for statement in (_WRITERS, _CONFIRMED):
         connection.execute(statement, prepare=True)
 
 
 def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
-    """Wait until the other gateway has everything that was written here; False if not in that time."""
+    """Wait until the peer has everything that was written here; False if not in that time."""
     # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
     # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()

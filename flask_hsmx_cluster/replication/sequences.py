@@ -1,8 +1,8 @@
 """Advances sequences at a takeover. They are not replicated, and no number may be used twice.
 
-The active gateway writes the positions of its sequences into a replicated table every second. The passive one keeps its
-own ahead of them. What was drawn since shows in the column's index. Where it does not, as in a text, a trigger writes
-the position together with the rows.
+The active gateway writes its sequence positions to a replicated table every second, and the passive gateway stays ahead
+of them. Numbers drawn since then are found in the column's index. If the column hides them, as a text does, a trigger
+records the position with the rows.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from .names import SCHEMA, SEQUENCE_TRIGGER
 from .row_sql import listed
 from .scope import Scope
 
-#: So many numbers are skipped: what was drawn and lost in a fail-over, or waits in quarantine, is not drawn again.
+#: Numbers skipped, so that those of lost or quarantined rows are not reused.
 MARGIN: Final = 1000
-#: ... and so many where a table cannot be read, because another session has locked it.
+#: Numbers skipped if another session has locked a table.
 LEAP: Final = 100_000
-#: Of the numbers that are left, one in so many is skipped at most: where the rows show the last one, and where not.
+#: At most one in this many remaining numbers is skipped: if the rows show the last number, and if they do not.
 _ONE_IN_VISIBLE, _ONE_IN_HIDDEN = 1000, 50
 #: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
 #: fits, and whether an index begins with it.
@@ -59,8 +59,8 @@ LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
 WHERE n.nspname <> %s AND c.relpersistence <> 't'
 ORDER BY s.seqrelid, t.oid, a.attnum
 """
-#: What the trigger writes has a line break and a log position after its name: no two transactions wait for one row.
-_TELL: Final = r"""
+#: The trigger appends a newline and a WAL position to the name, so that transactions never contend for a row.
+_REPORT: Final = r"""
 WITH outdated AS (DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0)
 INSERT INTO hsmx_cluster.sequence_position (name, last_value)
 SELECT name, now.last_value FROM (VALUES {}) AS now (name, last_value)
@@ -68,15 +68,15 @@ LEFT JOIN hsmx_cluster.sequence_position AS known USING (name)
 WHERE now.last_value IS NOT NULL AND now.last_value IS DISTINCT FROM known.last_value
 ON CONFLICT (name) DO UPDATE SET last_value = excluded.last_value
 """
-#: A sequence that was restarted stands before its value.
+#: A restarted sequence has not issued its ``last_value`` yet.
 _POSITION: Final = """({}, (SELECT CASE WHEN is_called THEN last_value
     WHEN abs(last_value::numeric - {step}) < 9e18 THEN last_value - {step} END FROM {}))"""
-_TOLD: Final = rb"""
+_REPORTED: Final = rb"""
 SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_position ORDER BY name COLLATE "C"
 """
 _MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
 _TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
-#: The text of what a table's triggers and defaults call: each may draw from the sequences that it names.
+#: The source of the functions that triggers and defaults call. Each may use the sequences that it names.
 _CALLED: Final = rb"""
 SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), ' ', arguments)) FROM (
     SELECT tgrelid, tgfoid, replace(encode(tgargs, 'escape'), '\000', ' ') FROM pg_trigger
@@ -87,9 +87,6 @@ SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p
     JOIN pg_depend ON (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_proc'::regclass)
 ) AS called (relid, function, arguments) JOIN pg_proc p ON p.oid = function GROUP BY 2
 """
-
-
-# Where a sequence goes on after a fail-over. Pure: :mod:`.sequences` reads and moves them.
 
 
 @dataclass(frozen=True)
@@ -116,22 +113,22 @@ class Numbering:
 
     @property
     def slack(self) -> int:
-        """By how much the position that the other gateway knows may lag. The margin covers it."""
+        """By how much the position that the peer knows may lag. The margin covers it."""
         plenty = (self.most - self.least) // abs(self.step) >= MARGIN * _ONE_IN_VISIBLE
         return MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
-    def target(self, own: int | None, used: int | None, told: Sequence[int], leap: bool = False) -> int | None:
-        """Return the number after which this gateway is to go on; None if its sequence is well where it is.
+    def target(self, own: int | None, used: int | None, reported: Sequence[int], leap: bool = False) -> int | None:
+        """Return the value to set the sequence to; None if it needs no change.
 
-        :param own: what it has drawn, or was set to, last.
+        :param own: its last value on this gateway.
         :param used: the last number in the rows.
-        :param told: the other gateway's positions: the newest last.
+        :param reported: the peer's positions: the newest last.
         :param leap: the rows could not be read.
         """
         before = self.start - self.step
         if self.cycles:
-            return self._around(own, told[-1] if told else before if used is None else used)
-        known = [each for each in (*told, used, own if leap else None) if each is not None]
+            return self._around(own, reported[-1] if reported else before if used is None else used)
+        known = [number for number in (*reported, used, own if leap else None) if number is not None]
         last = (max if self.step > 0 else min)(known, default=before)
         sure = self.visible and not leap
         if sure and last == before and own is None:
@@ -139,15 +136,15 @@ class Numbering:
         left = max(0, (self.end - last) // self.step)
         margin = min(LEAP if leap else MARGIN, left // (_ONE_IN_VISIBLE if sure else _ONE_IN_HIDDEN))
         ahead = -1 if own is None else (own - last) // self.step
-        # The other gateway has restarted a sequence whose numbers are scarce.
-        restarted = bool(told) and self.all_shared and margin < MARGIN and ahead > 2 * margin
+        # The peer has restarted a sequence whose numbers are scarce.
+        restarted = bool(reported) and self.all_shared and margin < MARGIN and ahead > 2 * margin
         if ahead * 2 >= margin and not restarted:
             return None
         target = max(self.least, min(self.most, last + margin * self.step))
         return None if target == own else target
 
     def _around(self, own: int | None, last: int) -> int | None:
-        """Return the target of a sequence that begins anew at its end."""
+        """Return the target of a cycling sequence."""
         first = self.least if self.step > 0 else self.most
         size = (self.end - first) // self.step + 1
         margin = min(MARGIN, size // _ONE_IN_HIDDEN)
@@ -187,13 +184,13 @@ class _Sequence:
         """Return SQL for the last of its numbers that its columns hold."""
         numbering = self.numbering
         last, of_all = ("max", "greatest") if numbering.step > 0 else ("min", "least")
-        # Without an index a whole table is read: only while the other gateway has told nothing.
-        untold = sql.SQL("NOT EXISTS (SELECT FROM hsmx_cluster.sequence_position WHERE name = {})").format(self.label)
+        # Without an index a whole table is read: only while the peer has reported no position.
+        unknown = sql.SQL("NOT EXISTS (SELECT FROM hsmx_cluster.sequence_position WHERE name = {})").format(self.label)
         query = sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5} AND {6})")
         return sql.SQL("{}({})").format(sql.SQL(of_all), listed([sql.SQL("NULL::int8"), *(
             # The very last number is left out: hosts use it as a mark.
             query.format(sql.SQL(last), sql.Identifier(column.name), sql.Identifier(*column.table), numbering.least,
-                         numbering.most, numbering.end, column.indexed or untold)
+                         numbering.most, numbering.end, column.indexed or unknown)
             for column in self.columns if column.most is not None)]))
 
 
@@ -206,37 +203,37 @@ class Sequences:
     def __init__(self, connection: Connection, scope: Scope) -> None:
         self._scope, self._rows = scope, _look_up(connection)
         self._all = list(_shared(self._rows, scope))
-        own = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(one.oid) for one in self._all)
+        own = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in self._all)
         self._read, self._read_own = (
             sql.SQL("SELECT ARRAY[{}]::int8[], ARRAY[{}]::int8[]").format(own, listed(used)).as_bytes(connection)
-            for used in ([one.used() for one in self._all], [sql.NULL] * len(self._all)))
-        self._tell = sql.SQL(_TELL).format(listed(
-            sql.SQL(_POSITION).format(one.label, sql.Identifier(*one.name), step=one.numbering.step)
-            for one in self._all)).as_bytes(connection)
+            for used in ([sequence.used() for sequence in self._all], [sql.NULL] * len(self._all)))
+        self._report = sql.SQL(_REPORT).format(listed(
+            sql.SQL(_POSITION).format(sequence.label, sql.Identifier(*sequence.name), step=sequence.numbering.step)
+            for sequence in self._all)).as_bytes(connection)
 
     @property
     def all_visible(self) -> bool:
         """Whether the rows alone show how far each sequence has come."""
-        return all(one.numbering.visible for one in self._all)
+        return all(sequence.numbering.visible for sequence in self._all)
 
     def now(self, connection: Connection) -> Sequences:
         """Return them as they are now: a migration may have made, renamed or dropped some, or their columns."""
         return self if self._rows == _look_up(connection) else Sequences(connection, self._scope)
 
     def tell(self, connection: Connection) -> None:
-        """On the active gateway: write the positions that have changed, for the other one."""
+        """On the active gateway: write the positions that have changed, for the peer."""
         if self._all:
-            with contextlib.suppress(LockNotAvailable), _impatient(connection):
-                connection.execute(self._tell, prepare=True)
+            with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
+                connection.execute(self._report, prepare=True)
 
     def keep_ahead(self, connection: Connection) -> int:
         """On the passive gateway, every second: move what is not far enough ahead; return how many were moved."""
-        with contextlib.suppress(LockNotAvailable), _impatient(connection):
+        with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
             return self._move(connection)
         return 0
 
     def move(self, connection: Connection) -> int:
-        """At a promotion: the same. Where another session has locked a table, all sequences leap instead."""
+        """Advance the sequences at a promotion. If another session has locked a table, all sequences leap instead."""
         try:
             return self._move_or_leap(connection)
         except (ProgrammingError, InternalError):  # one is gone since they were looked up
@@ -244,14 +241,14 @@ class Sequences:
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
         """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
-        hidden = [one for one in self._all if not one.numbering.visible]
-        mentioned = {(oid, one.oid) for oids, text in connection.execute(_CALLED) if "nextval" in text
-                     for one in hidden if one.name[1].lower() in text for oid in oids}
+        hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
+        mentioned = {(oid, sequence.oid) for oids, text in connection.execute(_CALLED) if "nextval" in text
+                     for sequence in hidden if sequence.name[1].lower() in text for oid in oids}
         present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
         trigger = sql.Identifier(SEQUENCE_TRIGGER)
         for table in tables:
-            given = [f"{one.oid} {one.numbering.slack}" for one in hidden
-                     if (table.oid, one.oid) in mentioned or _feeds(one, table)]
+            given = [f"{sequence.oid} {sequence.numbering.slack}" for sequence in hidden
+                     if (table.oid, sequence.oid) in mentioned or _feeds(sequence, table)]
             for relation in table.relations if given else ():
                 if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
                     yield sql.SQL("CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
@@ -262,7 +259,7 @@ class Sequences:
 
     def _move_or_leap(self, connection: Connection) -> int:
         try:
-            with _impatient(connection):
+            with _without_waiting(connection):
                 return self._move(connection)
         except LockNotAvailable:
             with connection.transaction():
@@ -272,12 +269,12 @@ class Sequences:
         if not self._all:
             return 0
         own, used = connection.execute(self._read_own if leap else self._read, prepare=True).fetchall()[0]
-        told: dict[str, list[int]] = defaultdict(list)
-        for name, value in connection.execute(_TOLD, prepare=True).fetchall():
-            told[name].append(value)
+        reported: dict[str, list[int]] = defaultdict(list)
+        for name, value in connection.execute(_REPORTED, prepare=True).fetchall():
+            reported[name].append(value)
         targets = {
-            one.oid: target for one, here, stored in zip(self._all, own, used, strict=True)
-            if (target := one.numbering.target(here, stored, told[one.label], leap)) is not None
+            sequence.oid: target for sequence, here, stored in zip(self._all, own, used, strict=True)
+            if (target := sequence.numbering.target(here, stored, reported[sequence.label], leap)) is not None
         }  # fmt: skip
         if targets:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
@@ -285,7 +282,7 @@ class Sequences:
 
 
 @contextlib.contextmanager
-def _impatient(connection: Connection) -> Iterator[None]:
+def _without_waiting(connection: Connection) -> Iterator[None]:
     """A transaction that waits for no other session."""
     with connection.transaction():
         connection.execute(b"SET LOCAL lock_timeout = '5ms'")
@@ -297,21 +294,21 @@ def _look_up(connection: Connection) -> list[TupleRow]:
 
 
 def _shared(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
-    local = {(one.schema, one.table) for one in scope.tables if one.kind == "local"}
-    own = {(one.schema, one.table, name) for one in scope.tables for name in one.local}
-    whole = {(one.schema, one.table) for one in scope.shared() if not one.rows and not one.columns}
-    declared = {name for one in scope.shared() for name in one.sequences}
+    local = {(entry.schema, entry.table) for entry in scope.tables if entry.kind == "local"}
+    own = {(entry.schema, entry.table, name) for entry in scope.tables for name in entry.local}
+    whole = {(entry.schema, entry.table) for entry in scope.shared() if not entry.rows and not entry.columns}
+    declared = {name for entry in scope.shared() for name in entry.sequences}
     fed: dict[TupleRow, list[_Column]] = defaultdict(list)
     for *sequence, schema, table, column, most, indexed in rows:
         fed[tuple(sequence)] += [_Column((schema, table), column, most and int(most), indexed)] if column else []
     for (oid, schema, name, start, step, least, most, cycles), columns in fed.items():
         by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
-        if columns and not by_model and all(one.table in local or (*one.table, one.name) in own for one in columns):
+        if columns and not by_model and all(col.table in local or (*col.table, col.name) in own for col in columns):
             continue
         fits = [column.most for column in columns if column.most is not None]
         known = bool(columns) and not by_model
         yield _Sequence(oid, (schema, name), Numbering(
-            start, step, max([least, *(-each - 1 for each in fits)]), min([most, *fits]), cycles,
+            start, step, max([least, *(-limit - 1 for limit in fits)]), min([most, *fits]), cycles,
             visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
             all_shared=known and all(column.table in whole for column in columns),
         ), tuple(columns))  # fmt: skip

@@ -1,10 +1,10 @@
-"""Lease and guard: only the gateway that may write shared data does, whoever the writer is.
+"""The write fence: only the gateway with the write lease can change shared data, whatever the client.
 
-The lease is a row (:mod:`.schema`) that the agent renews together with the addresses; it always ends before theirs.
-The guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no
-trigger of its parent). Apply workers write in the replica role, which fires no such trigger.
+The lease is a row (:mod:`.schema`) that the agent renews together with the addresses; it always ends before theirs. The
+guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no trigger of
+its parent). Apply workers write in the replica role, which fires no such trigger.
 
-The guard is also where writers are slowed while the other gateway cannot keep up (:mod:`.commit_mode`).
+The guard also throttles writers while the peer lags (:mod:`.commit_mode`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .scope import Scope
 #: The trigger on every guarded table.
 TRIGGER = "hsmx_cluster_guard"
 
-# The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun anew.
+# The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun again.
 GRANT = f"""
 WITH granted AS (
     INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
@@ -78,7 +78,7 @@ def revoke(connection: Connection) -> None:
 
 
 def brake(connection: Connection, ms: int, until_s: float) -> None:
-    """Slow each transaction that writes shared data by that much, until that boot time, s; 0: none any more.
+    """Slow each transaction that writes shared data by that much, until that boot time, s; 0 ends throttling.
 
     Does nothing where no lease is granted.
     """
@@ -96,7 +96,7 @@ class _Trigger:
     :param function: that it executes, of our schema.
     :param kind: what fires it, as in ``pg_trigger.tgtype``; 0: nothing does.
     :param columns: that an update must name, in their order; (): any.
-    :param rows: condition of the shared rows, if each row is asked.
+    :param rows: condition of the shared rows, if each row is checked.
     """
 
     schema: str
@@ -131,30 +131,30 @@ class _Trigger:
 
 
 def arm(connection: Connection, scope: Scope) -> None:
-    """Put the guard on every shared table, and take it from what is shared no more.
+    """Install the guard on every shared table, and remove it from all others.
 
-    What is as it should be is not touched: a long reader there holds up nothing.
+    Correct triggers are not touched, so long readers of their tables block nothing.
 
     :raises DatabaseFailure: a table is not ours to guard.
     """
     with failures("The guard cannot be put on the shared tables"), connection.transaction():
         wanted = list(_wanted(connection, scope))
-        found = {each.place: each for each in _found(connection)}
-        _drop(connection, set(found) - {each.place for each in wanted})
-        for each in wanted:
-            if found.get(each.place) != each:
-                connection.execute(each.make())
+        found = {trigger.place: trigger for trigger in _found(connection)}
+        _drop(connection, set(found) - {trigger.place for trigger in wanted})
+        for trigger in wanted:
+            if found.get(trigger.place) != trigger:
+                connection.execute(trigger.make())
 
 
 def unguarded(connection: Connection, scope: Scope) -> list[str]:
-    """Return the shared tables and partitions whose guard is not as it should be."""
+    """Return the shared tables and partitions whose guard is missing or wrong."""
     found = set(_found(connection))
-    return sorted({f"{each.schema}.{each.table}" for each in _wanted(connection, scope) if each not in found})
+    return sorted({f"{guard.schema}.{guard.table}" for guard in _wanted(connection, scope) if guard not in found})
 
 
 def disarm(connection: Connection) -> None:
-    """Take the guard from every table."""
-    _drop(connection, {each.place for each in _found(connection)})
+    """Remove the guard from every table."""
+    _drop(connection, {trigger.place for trigger in _found(connection)})
 
 
 def _found(connection: Connection) -> Iterator[_Trigger]:
@@ -172,19 +172,19 @@ def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> Non
 
 def _wanted(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
     tables = table_checks.tables_of(connection, scope)
-    guarded = [relation.oid for each in tables for relation in each.relations]
+    guarded = [relation.oid for shared in tables for relation in shared.relations]
     heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
-    for each in tables:
-        for relation in each.relations:
-            yield from _triggers(each, relation, each.rows or ("true" if each.oid in heirs else ""))
-        if each.partitioned and not each.rows:
-            yield from _truncated_whole(each)
+    for shared in tables:
+        for relation in shared.relations:
+            yield from _triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
+        if shared.partitioned and not shared.rows:
+            yield from _truncated_whole(shared)
 
 
 def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
-    """Yield what guards a table, or one of its partitions.
+    """Yield the triggers of a table, or one of its partitions.
 
-    :param rows: the condition, if each row is asked. Partitions inherit triggers for rows, but none for statements.
+    :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
     """
     place, change = (relation.schema, relation.name), _INSERT | _UPDATE | _DELETE
     columns = tuple(sorted(shared.columns)) if shared.wanted.columns else ()
@@ -199,10 +199,9 @@ def _triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_T
 
 
 def _truncated_whole(shared: SharedTable) -> Iterator[_Trigger]:
-    """Yield what refuses to truncate some partitions only: PostgreSQL publishes no more than a TRUNCATE of the whole.
+    """Yield the triggers that refuse to truncate single partitions: PostgreSQL publishes only a whole TRUNCATE.
 
-    The table tells before anything is truncated, its partitions ask afterwards: so the order in which a statement names
-    them, or comes to them by CASCADE, does not matter.
+    The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.
     """
     name, function = f"{TRIGGER}_whole", "guard_whole"
     yield _Trigger(shared.schema, shared.name, name, function, _BEFORE | _TRUNCATE)
