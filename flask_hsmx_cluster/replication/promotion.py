@@ -216,7 +216,7 @@ def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
     # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + patience_s
-    while dict(connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
+    while dict[str, int](connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
         if time.monotonic() > deadline:
             return False
         time.sleep(LOOK_EVERY_S)
