@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, MessageType, Path, Role, Timing
+from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, MessageType, Path, Role, Start, Timing
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
@@ -259,6 +259,16 @@ def test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts(
     world.start("a", machine_boot=False)
     world.run(3)
     assert active(world) == ["a"] and world.none_longest == 0 and world.both == 0, world.log[-5:]
+
+
+def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer(world: World) -> None:
+    beat = core_of(world, "a").beat(MessageType.BEAT)
+    plan = core_of(world, "b").plan
+    core = Core(plan, Start(1.0, adopt=replace(beat.term, node=plan.node), adopt_until=102.0), 100.0)
+    assert events.Release() in core.handle(events.Heard("sync", beat), 100.001)
+    for ms in range(2, 100):
+        core.wake(100 + ms / 1000)
+    assert core.role is Role.PASSIVE
 
 
 @pytest.mark.parametrize("how", ["late", "both_active"])
