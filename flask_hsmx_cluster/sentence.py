@@ -61,7 +61,7 @@ def keys_in(data: object) -> dict[str, Any]:
 def with_keys(message: dict[str, Any]) -> dict[str, Any]:
     """Return a message with the keys of its sentences, ready for JSON."""
     keyed = {**message, "sentences": keys_in(message)}
-    return keyed if keyed["sentences"] and len(json.dumps(keyed)) <= MAX_SIZE else message
+    return keyed if keyed["sentences"] and len(json.dumps(keyed, default=str)) <= MAX_SIZE else message
 
 
 def restored(data: Any, keys: object) -> Any:

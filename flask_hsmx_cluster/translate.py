@@ -15,7 +15,7 @@ from .sentence import Sentence
 
 def gettext(text: str, /, **values: object) -> str:
     """Return a text or a :class:`~.sentence.Sentence` in the reader's language, with ``%(name)s`` filled in."""
-    if isinstance(text, Sentence):
+    if isinstance(text, Sentence) and text.values:
         return gettext(text.key, **text.values)
     found = text and _translated(text, lambda catalog: catalog.gettext(text))  # "" would find the catalog's header
     values = {name: gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}

@@ -106,7 +106,8 @@ class HeartbeatLoop:
         #: Called on a thread of its own when the cluster has gone on without this gateway.
         self.step_aside: Callable[[], None] = lambda: None
         self._stepping_aside: threading.Thread | None = None
-        self._idle_role = ""  # set only while the loop sleeps, when the role cannot change
+        #: The role, and until when it cannot change because the loop sleeps. A stall outlasts that time.
+        self._asleep = ("", 0.0)
 
     # For other threads ----------------------------------------------------------------------------------
 
@@ -121,7 +122,8 @@ class HeartbeatLoop:
 
     @property
     def role(self) -> str:
-        return self._idle_role or self.call(self._role)
+        role, until = self._asleep
+        return role if boot_time_s() < until else self.call(self._role)
 
     def alarms(self) -> list[dict[str, Any]]:
         return self._alarms.as_dicts(boot_time_s())
@@ -238,9 +240,9 @@ class HeartbeatLoop:
         while not self._stopping.is_set():
             session = self._session
             due = min(session.deadline(), slow_at) if session else slow_at
-            self._idle_role, before = self._role(), boot_time_s()
+            self._asleep, before = (self._role(), due), boot_time_s()
             ready = self._poll.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
-            self._idle_role, now = "", boot_time_s()
+            self._asleep, now = ("", 0.0), boot_time_s()
             take_turn(self._session, due, now, ready)
             self._poll.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):

@@ -44,7 +44,8 @@ class PPPoEManager(Manager):
 
     def _period_s(self) -> float:
         heads = self._cluster.heads()
-        return LOOK_EVERY_S if self._states or self._shared or (heads and heads.applied.settings.pppoe) else DORMANT_S
+        awake = self._services.needed() or self._states or self._shared or (heads and heads.applied.settings.pppoe)
+        return LOOK_EVERY_S if awake else DORMANT_S
 
     def status(self) -> list[dict[str, Any]]:
         """Return how the connections are on this gateway."""

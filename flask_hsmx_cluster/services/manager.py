@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from ..agent.cluster import Cluster
@@ -62,15 +62,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
         }
 
+    def needed(self) -> bool:
+        """Return whether anything follows the role."""
+        return self._client.follow
+
     def _period_s(self, period_s: float) -> float:
-        return period_s if self._client.follow else IDLE_EVERY_S
+        return period_s if self.needed() else IDLE_EVERY_S
 
     def _first_set_up(self) -> None:
         self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)
 
     def set_up(self, tell_loop: bool = True, within_s: float = SET_UP_TIMEOUT_S) -> str:
         """Start the process if it is needed and does not run, and tell it what has changed."""
-        with self._setting_up():
+        with ExitStack() as afterwards, self._setting_up():
             parts = self._parts()
             follow = bool(parts)
             self._conntrack_absent = self._cluster.heads() is not None and conntrack_is_absent(self._cluster)
@@ -82,11 +86,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 if wanted
             )
             changed, self._client.follow = follow != self._client.follow, follow
-            try:
-                return self._set_up(parts, within_s)
-            finally:
-                if changed and tell_loop:
-                    self._cluster.reapply()
+            if changed and tell_loop:
+                afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
+            return self._set_up(parts, within_s)
 
     def _parts(self) -> dict[str, Part]:
         if self._cluster.heads() is None:
