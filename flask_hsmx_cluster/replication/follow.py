@@ -195,7 +195,8 @@ class Following(BackgroundTask):
         self._trouble = Trouble(log, "The other gateway is followed again")
 
     def state(self) -> dict[str, Any]:
-        return {**asdict(self._progress), **self._state, "under_way": self.under_way()}
+        under_way = self.under_way()  # first: a task that has ended has left its error
+        return {**asdict(self._progress), **self._state, "under_way": under_way}
 
     def begin(self, other: Other) -> dict[str, Any]:
         if not self.under_way():

@@ -78,7 +78,7 @@ def checked(hint: Any, reply: Json) -> Json:
 def facts(reply: Json) -> Json:
     """Return the facts about the peer's database, with its first alarms."""
     found = read(_FACTS, reply)
-    return {**found, "alarms": [alarm(entry) for entry in found["alarms"][:8]]}
+    return {**found, "system": str(found["system"]), "alarms": [alarm(entry) for entry in found["alarms"][:8]]}
 
 
 def fork(reply: Json) -> Json:

@@ -42,6 +42,8 @@ class Installation:
 
     def begin(self, released: Path) -> None:
         """Install a version and its firmware, which stays as it is in an upgrade."""
+        # gunicorn's configuration lies in the lab's package, whose other modules use that version's internal names.
+        (released / "sample_app/lab/__init__.py").write_text("")
         compileall.compile_dir(released, quiet=1)
         shutil.copytree(released, self._directory)
         self._register(released)

@@ -47,7 +47,7 @@ def _from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
     for child, data in product(mapper.relationships, found):
         data[child.key] = _from_rows(child.mapper.class_, data[child.key])
     for name, data in product(_LINE_COLUMNS.intersection(names), found):
-        data[name] = data[name].splitlines()
+        data[name] = data[name].split("\n") if data[name] else []
     return found
 
 

@@ -16,12 +16,14 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import models
-from flask_hsmx_cluster.agent.store import store as store_store
+from flask_hsmx_cluster.agent.store import records
+from flask_hsmx_cluster.agent.store import store as node_store
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts, machine_id
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.topology import Key
 from flask_hsmx_cluster.linux.clock import Moment
+from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import revisions
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import Heads
@@ -183,7 +185,7 @@ def test_former_keys_are_retired_and_forgotten_with_the_cluster(store: NodeStore
     keys = [Key(number, bytes([number]) * 32) for number in range(1, 12)]
     for key in keys:
         store.save_heads(heads(), [key])
-    newest = tuple(reversed(keys[:-1]))[: store_store.MAX_RETIRED_KEYS]
+    newest = tuple(reversed(keys[:-1]))[: node_store.MAX_RETIRED_KEYS]
     assert store.keys() == (keys[-1],) and store.retired_keys() == newest
     store.save_heads(heads())
     store.close()
@@ -470,3 +472,10 @@ def test_something_else_instead_of_a_file(path: Path, what: str) -> None:
 def test_no_permission(path: Path) -> None:
     path.parent.mkdir(mode=0o500)
     assert "cannot be opened" in refused(path).message
+
+
+@pytest.mark.parametrize("recipients", [(), ("a@b",), ("a@b", "")])
+def test_a_list_in_a_column_keeps_the_digest(recipients):
+    target = Target(name="noc", kind="webhook", address="http://10.0.0.9/", recipients=recipients)
+    revision = revisions.draft(None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY)
+    assert records.revision_from_row(records.revision_row(revision)).digest == revision.digest

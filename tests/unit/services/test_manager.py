@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.agent.workers import WorkerDown
+from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.services import manager
 from flask_hsmx_cluster.services.manager import ServicesManager
@@ -112,3 +113,15 @@ def test_a_process_that_hangs_for_long_is_started_again(world: World, monkeypatc
     side.set_up(tell_loop=False)
     side.look()
     assert link.runs and link.asked[-2:] == ["configure", "look"]
+
+
+def test_a_missing_port_is_no_alarm_of_the_services(world, monkeypatch):
+    def refuse():
+        raise NetworkError("There is no port lan0 on this gateway.")
+
+    manager, _link = side_of(world, conntrack="true")
+    monkeypatch.setattr(manager._cluster, "reapply", refuse)
+    with pytest.raises(NetworkError):
+        manager.set_up()
+    manager.look()
+    assert not manager.alarm_status()
