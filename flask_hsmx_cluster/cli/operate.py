@@ -20,11 +20,12 @@ from ..services import text as services_words
 from ..services.cli import print_services
 from ..settings import fields, parsing
 from ..settings import model as settings
+from ..settings.values import Json
 from ..text import promise as text_promise
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import EVENT_LIMIT, MAINTENANCE_TIME
-from .base import Json, Time, Typed, call, checked, command, ends, int_range, print_finding, print_json, say
+from .base import Time, Typed, call, checked, command, ends, int_range, print_finding, print_json, say
 
 # ---- forming ----
 

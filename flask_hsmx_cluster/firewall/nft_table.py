@@ -17,7 +17,8 @@ from ..errors import ClusterError
 from ..linux import nftables
 from ..linux.clock import boot_time_s
 from ..settings.revisions import Revision
-from .rules import MOST_PEERS, TABLE, Address, Service, own_table, peers_of
+from ..settings.values import Address
+from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
 #: Addresses that are about to be tried are let in for so long, s.
 EXPECTED_FOR_S = 60.0

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import socket
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv6Interface
 
 from ..linux.clock import boot_time_s
 from ..linux.packet_socket import PortSocket
 
-Interface = IPv4Interface | IPv6Interface
 #: Datagrams taken from a path in one turn of the loop.
 DATAGRAMS_PER_TURN = 32
 #: Interval of multicast Ethernet heartbeats, s: a clone must hear them too (hard case ``clones``).

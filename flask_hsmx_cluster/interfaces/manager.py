@@ -32,7 +32,8 @@ from ..linux.ports import Port, read_ports, write_sysctl
 from ..linux.virtual_mac import is_virtual
 from ..settings.addressing import address_fault, own_addresses
 from ..settings.model import Settings
-from .config import Interface, stated
+from ..settings.values import Interface
+from .config import stated
 
 _GONE = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 log = logging.getLogger(__name__)

@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping
 
 from ..errors import Finding
 from ..settings.addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Placed, Port, address_fault, own_addresses
-from ..settings.model import Address, Settings
-from .config import MAX_INTERFACES, Interface, NetworkInterface, stated
+from ..settings.model import Settings
+from ..settings.values import Address, Interface
+from .config import MAX_INTERFACES, NetworkInterface, stated
 
 Known = Mapping[str, Mapping[str, Port]]
 

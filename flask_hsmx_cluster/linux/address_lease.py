@@ -19,6 +19,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from pathlib import Path
 
 from ..errors import NetworkError
+from ..settings.values import Interface
 from .netlink import (
     NLM_F_CREATE,
     NLM_F_REPLACE,
@@ -32,7 +33,7 @@ from .netlink import (
     RouteMessage,
     encode,
 )
-from .ports import Interface, Port, write_sysctl
+from .ports import Port, write_sysctl
 from .virtual_mac import switch_message
 
 #: The kernel identifies an address by its interface index and IP address.

@@ -9,10 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..settings.values import OMIT_DEFAULT, Constraint, Text, one_of
-from ..settings.values import Address as Address
-from ..settings.values import AnyNetwork as AnyNetwork
-from ..settings.values import Interface as Interface
+from ..settings.values import OMIT_DEFAULT, Address, AnyNetwork, Constraint, Interface, Text, one_of
 
 MAX_NETWORKS = 256
 MAX_ALIASES = 2000

@@ -13,6 +13,7 @@ from ipaddress import ip_interface
 from ..errors import Finding
 from ..settings.addressing import ADDRESS_REMEDY, PORT_NAME, Placed, Port, address_fault, own_addresses
 from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
+from ..settings.values import Address, Interface
 from .config import (
     MAX_ADVERTISED,
     MAX_ALIASES,
@@ -20,9 +21,7 @@ from .config import (
     MAX_NETWORKS,
     MAX_ROUTES,
     MAX_WORDS,
-    Address,
     Alias,
-    Interface,
     Network,
     Route,
 )

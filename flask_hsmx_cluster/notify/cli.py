@@ -7,8 +7,9 @@ from typing import Any
 
 import click
 
-from ..cli.base import Function, Json, call, cluster, command, print_json, say
+from ..cli.base import Function, call, cluster, command, print_json, say
 from ..settings.cli import list_entries, save_change, save_entry
+from ..settings.values import Json
 from ..translate import gettext as _
 from . import config
 from .web import TARGETS, describe_state, describe_test, normalised

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Any
 
 from ..errors import ConfigError
-from ..settings.values import Json, printable, read, write
+from ..settings.values import Json, printable, read
 
 KEY = "pppoe"
 MAX_CONNECTIONS = 16
@@ -68,11 +68,6 @@ class Connection:
         if not MTU[0] <= found.mtu <= MTU[2]:
             raise ConfigError(f"{found.name}: the MTU is no number from 576 to 1500.")
         return found
-
-
-def to_dict(connections: tuple[Connection, ...]) -> Json:
-    """Return the dict form with passwords; without connections there is no key, so that older digests stay equal."""
-    return {KEY: write(connections)} if connections else {}
 
 
 def masked(settings: Mapping[str, Any]) -> Json:

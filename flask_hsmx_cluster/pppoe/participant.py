@@ -23,7 +23,8 @@ from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..services.participant import Transition
-from .pppd import Connection, Pppd, end_orphans, send_padt
+from .config import Connection
+from .pppd import Pppd, end_orphans, send_padt
 
 log = logging.getLogger(__name__)
 #: Time for a clean disconnect before pppd is killed, s; less than a handover waits.

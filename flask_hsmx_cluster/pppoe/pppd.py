@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..errors import ConfigError
-from .config import Connection as Connection
+from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"

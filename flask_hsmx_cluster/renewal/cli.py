@@ -6,7 +6,8 @@ from functools import partial
 
 import click
 
-from ..cli.base import Json, call, cluster, command, print_json, say
+from ..cli.base import call, cluster, command, print_json, say
+from ..settings.values import Json
 from ..translate import gettext as _
 from . import text as words
 

@@ -23,8 +23,8 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux import nftables
-from ..linux.nftables import Address
 from ..logs import Trouble
+from ..settings.values import Address
 from .conntrackd_config import (
     HELD_S,
     TABLE,

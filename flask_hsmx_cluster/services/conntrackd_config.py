@@ -12,7 +12,8 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
-from ..linux.nftables import Address, ToolFailed, checked_address, checked_port, matching
+from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
+from ..settings.values import Address
 
 #: UDP port of conntrackd, its own default.
 UDP_PORT = 3780

@@ -12,8 +12,8 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..files.config import STEPS_SOCKET
 from ..linux.virtual_mac import device_name
-from ..pppoe import config as pppoe_config
 from ..settings.model import Settings
+from ..settings.values import write
 from .config import GuestCheck, ServicesConfig
 
 #: Where Debian has its daemons, which are not in everybody's path.
@@ -116,7 +116,7 @@ def _pppoe(cluster: Cluster) -> Part | None:
     if not settings.pppoe:
         return None
     setup = {
-        "connections": pppoe_config.to_dict(settings.pppoe)[pppoe_config.KEY],
+        "connections": write(settings.pppoe),
         "program": cluster.config.pppd,
         "directory": str(Path(cluster.config.state_dir) / "pppoe"),
         "bound_s": BOUND_LEASES * settings.advanced.lease_s,

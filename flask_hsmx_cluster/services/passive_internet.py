@@ -18,7 +18,8 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..linux import nftables
-from ..linux.nftables import Address, checked_address, checked_port, run
+from ..linux.nftables import checked_address, checked_port, run
+from ..settings.values import Address
 
 log = logging.getLogger(__name__)
 

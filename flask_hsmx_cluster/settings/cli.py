@@ -7,12 +7,13 @@ from collections.abc import Callable
 
 import click
 
-from ..cli.base import Json, call, command, in_force, print_json, read_password, save, say
+from ..cli.base import call, command, in_force, print_json, read_password, save, say
 from ..errors import ChecksFailed, Finding
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import VERBS
 from . import fields, parsing
+from .values import Json
 
 
 def save_change(change: Callable[[Json], Json], as_json: bool) -> None:

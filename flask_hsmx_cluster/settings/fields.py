@@ -11,12 +11,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..errors import ChecksFailed, Finding, RequestRefused
-from ..networks.config import AnyNetwork
 from ..translate import gettext as _
 from . import parsing
 from .addressing import address_fault
-from .model import MAX_REFERENCES, Address, Interface
-from .values import Json
+from .model import MAX_REFERENCES
+from .values import Address, AnyNetwork, Interface, Json
 
 #: Longest address of the peer, characters.
 ADDRESS_MAX = 64

@@ -16,9 +16,7 @@ from ..interfaces.config import MAX_INTERFACES, NetworkInterface, read_interface
 from ..networks.config import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
 from ..notify.config import MAX_TARGETS, Target
 from ..pppoe.config import MAX_CONNECTIONS, Connection
-from .values import OMIT_DEFAULT, Integer, Json, Text, max_length, read, write
-from .values import Address as Address
-from .values import Interface as Interface
+from .values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 
 LinkKind = Literal["sync", "backup", "service"]
 #: Bounds of the advanced settings: (lowest, default, highest).

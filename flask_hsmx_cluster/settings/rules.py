@@ -26,11 +26,11 @@ from .model import (
     PING_PONGS,
     PREFERRED_DELAY_MIN,
     STALE_WAIT_S,
-    Address,
     Link,
     LinkEnd,
     Settings,
 )
+from .values import Address
 
 NETWORK_SETTINGS = "Configure it in Network settings on that gateway first."
 _BOUNDS = {

@@ -239,15 +239,3 @@ def _object(data: Any) -> Any:
 
 def _refuse(expected: str) -> Any:
     raise ValueError(f"expected {expected}")
-
-
-def whole(value: object, lowest: int = -MOST, highest: int = MOST) -> int:
-    """Return a whole number within its bounds.
-
-    :raises ValueError: it is none.
-    """
-    if type(value) is not int or not lowest <= value <= highest:
-        raise ValueError(f"not a whole number from {lowest} to {highest}: {value!r:.60}")
-    return value
-
-

@@ -9,9 +9,10 @@ from typing import Any
 
 import click
 
-from ...cli.base import Command, Function, Json, call, cluster, command, print_json, say
+from ...cli.base import Command, Function, call, cluster, command, print_json, say
 from ...errors import AgentUnavailable, DataConflict, RequestRefused
 from ...extension import state as extension
+from ...settings.values import Json
 from ...signals import event_recorded
 from ...text import status as words
 from ...translate import gettext as _
