@@ -6,6 +6,8 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
+from .sentence import Sentence
+
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
 
@@ -46,7 +48,7 @@ class AlarmRegistry:
                 for alarm, _ in new.values():
                     self.record(f"alarm_{alarm.key}", alarm.severity, alarm.text)
                 for alarm in (alarm for key, (alarm, _) in before.items() if key not in present):
-                    self.record(f"alarm_{alarm.key}", "info", f"Over: {alarm.text}")
+                    self.record(f"alarm_{alarm.key}", "info", Sentence("Over: %(text)s", text=alarm.text))
 
     def clear(self) -> None:
         """Forget all alarms without recording events."""

@@ -30,7 +30,7 @@ from .errors import (
     Replaced,
     RequestRefused,
 )
-from .sentence import restored
+from .sentence import Sentence, restored
 from .verbs import MAX_LINE, MAX_MAINTENANCE_S, VERBS, Verb
 
 __all__ = [
@@ -74,18 +74,18 @@ class ControlClient:
                 connection.sendall(request)
                 answer = _read_line(connection)
         except TimeoutError:
-            raise AgentUnavailable(
-                f"The agent did not answer within {timeout_s:.0f} s.", "See the agent's log."
-            ) from None
+            raise AgentUnavailable(Sentence("The agent did not answer within %(seconds)s s.",
+                                            seconds=f"{timeout_s:.0f}"),
+                                   "See the agent's log.") from None
         except PermissionError:
             raise NotAllowed(
-                f"User id {os.geteuid()} may not reach the cluster agent's socket.",
+                Sentence("User id %(geteuid)s may not reach the cluster agent's socket.", geteuid=os.geteuid()),
                 "Put that user into the agent's group (usermod -aG hsmx-cluster USER), then restart the web app: it "
                 "keeps the groups that it was started with.",
             ) from None
         except OSError as error:
             raise AgentUnavailable(
-                f"The cluster agent is not running on this gateway ({error.strerror or error}).",
+                Sentence("The cluster agent is not running on this gateway (%(why)s).", why=error.strerror or error),
                 "Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`.",
             ) from None
         return _result(answer)

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar
 
+from .sentence import Sentence
+
 #: A row's values by column, as text.
 Values = dict[str, str | None]
 #: Characters of one row of a conflict.
@@ -184,7 +186,7 @@ class ChecksFailed(ClusterError):
     def __init__(self, findings: list[Finding], message: str = "") -> None:
         self.findings = blocking_first(findings)
         first = self.findings[0] if findings else Finding("", "refused", "")
-        super().__init__(message or f"Refused, nothing was changed: {first.text}", first.remedy)
+        super().__init__(message or Sentence("Refused, nothing was changed: %(text)s", text=first.text), first.remedy)
 
     def as_dict(self) -> dict[str, object]:
         return {**super().as_dict(), "findings": [finding.as_dict() for finding in self.findings]}

@@ -14,6 +14,7 @@ from ..peer.invitation import ends_from
 from ..preflight import checks
 from ..renewal.guide import Kind
 from ..replication.quarantine.admin import DataVerbs
+from ..sentence import Sentence
 from ..settings import revisions
 from ..settings import rules as settings_rules
 from ..settings.model import from_dict, to_dict
@@ -157,7 +158,8 @@ class AgentAPI(AgentStatus, DataVerbs):
     def _demand_same_settings(self) -> None:
         """Refuse if the peer has older settings: it would not serve new addresses."""
         if (unfit := self._revisions.unfit) is not None:
-            raise RequestRefused(f"The other gateway has other settings. {unfit.message}", unfit.remedy)
+            raise RequestRefused(Sentence("The other gateway has other settings. %(why)s", why=unfit.message),
+                                 unfit.remedy)
         if (undelivered := self._revisions.undelivered) is not None and self._cluster.require_heads().pending:
             raise RequestRefused(undelivered.message, undelivered.remedy)
 

@@ -24,7 +24,7 @@ from ..control import read_json
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..heartbeat.selector import LoopEnded
 from ..linux.clock import boot_time_s
-from ..sentence import with_keys
+from ..sentence import Sentence, with_keys
 from ..verbs import MAX_LINE, VERBS
 from .api import AgentAPI
 from .config import AgentConfig
@@ -162,9 +162,8 @@ class ControlServer:
         try:
             uid = _uid_of(connection)
             if uid not in self._allowed:
-                raise NotAllowed(
-                    f"User id {uid} may not use the control socket.", "Name it in HSMX_CLUSTER_ALLOWED_UIDS."
-                )
+                raise NotAllowed(Sentence("User id %(uid)s may not use the control socket.", uid=uid),
+                                 "Name it in HSMX_CLUSTER_ALLOWED_UIDS.")
             verb, arguments = _parse(_read_line(connection, self._slow[uid]))
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
                 raise RequestRefused("Too many requests.", "Wait a second.")
@@ -239,16 +238,17 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
     except (ValueError, KeyError, TypeError, AttributeError):
         raise RequestRefused("The request is not a line of JSON with a verb.") from None
     if not isinstance(verb, str) or verb not in VERBS or not isinstance(arguments, dict):
-        raise RequestRefused(f"There is no verb {verb!r:.40}.")
+        raise RequestRefused(Sentence("There is no verb %(verb)s.", verb=f"{verb!r:.40}"))
     table = VERBS[verb].arguments
     if unknown := sorted(set(arguments) - set(table)):
-        raise RequestRefused(f"{verb} takes no argument {unknown[0]!r:.40}.")
+        raise RequestRefused(Sentence("%(verb)s takes no argument %(unknown)s.",
+                                      verb=verb, unknown=f"{unknown[0]!r:.40}"))
     for name, argument in table.items():
         if name not in arguments:
             if argument.required:
-                raise RequestRefused(f"{verb} needs the argument {name}.")
+                raise RequestRefused(Sentence("%(verb)s needs the argument %(name)s.", verb=verb, name=name))
         elif not argument.fits(arguments[name]):
-            raise RequestRefused(f"The argument {name} of {verb} is not acceptable.")
+            raise RequestRefused(Sentence("The argument %(name)s of %(verb)s is not acceptable.", name=name, verb=verb))
     return verb, arguments
 
 

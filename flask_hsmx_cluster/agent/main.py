@@ -30,6 +30,7 @@ from ..heartbeat.worker_clients import ArbiterClient, ArbiterProcess, ServicesPr
 from ..linux.clock import boot_time_s
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
+from ..sentence import Sentence
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
@@ -155,7 +156,8 @@ def run(config: AgentConfig) -> None:
         try:
             service.restart()
         except ClusterError as error:
-            clerk.record("restart_refused", "warning", f"The agent was not restarted: {error.message}", (error.remedy,))
+            clerk.record("restart_refused", "warning",
+                         Sentence("The agent was not restarted: %(why)s", why=error.message), (error.remedy,))
 
     signal.signal(signal.SIGHUP, lambda *_: threading.Thread(target=restart, name="restart").start())
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from ..errors import RequestRefused
+from ..sentence import Sentence
 from .store.sqlite import StoreDamaged, StoreError
 from .store.store import FILE_NAME
 
@@ -58,6 +59,6 @@ def put_aside(state_dir: Path) -> Path:
             if path.exists():
                 path.rename(f"{kept}{companion}")
     except OSError as error:
-        raise RequestRefused(f"The node store cannot be put aside: {error.strerror}.",
+        raise RequestRefused(Sentence("The node store cannot be put aside: %(why)s.", why=error.strerror),
                              "The agent's user must own HSMX_CLUSTER_STATE_DIR.") from None  # fmt: skip
     return kept

@@ -9,6 +9,7 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError, Replaced
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from ..settings.revisions import Heads
 from ..version import PROTOCOL, __version__
 from .wiring import Agent
@@ -122,17 +123,17 @@ class AgentStatus(Agent):
         if isinstance(not_in_force, Replaced):
             yield Alarm("replaced", "critical", not_in_force.message, not_in_force.remedy)
         elif not_in_force is not None:
-            yield Alarm(
-                "settings_not_in_force", "critical",
-                f"The cluster settings are not in force on this gateway: {not_in_force.message}",
-                f"{not_in_force.remedy} It is tried again every few seconds by itself.".strip(),
-            )  # fmt: skip
+            yield Alarm("settings_not_in_force", "critical",
+                        Sentence("The cluster settings are not in force on this gateway: %(why)s",
+                                 why=not_in_force.message),
+                        Sentence("%(remedy)s It is tried again every few seconds by itself.",
+                                 remedy=not_in_force.remedy).strip())  # fmt: skip
         if unfit is not None:
-            yield Alarm(
-                "settings_unfit", "critical",
-                f"The two gateways have different settings, since the latest do not fit one of them. {unfit.message}",
-                f"{unfit.remedy} Or change the settings. It is tried again every few seconds by itself.".strip(),
-            )  # fmt: skip
+            yield Alarm("settings_unfit", "critical",
+                        Sentence("The two gateways have different settings, since the latest do not fit one of them. "
+                                 "%(why)s", why=unfit.message),
+                        Sentence("%(remedy)s Or change the settings. It is tried again every few seconds by itself.",
+                                 remedy=unfit.remedy).strip())  # fmt: skip
         if foreign:
             yield Alarm(
                 "foreign_machine", "critical",
@@ -154,7 +155,6 @@ class AgentStatus(Agent):
                 "cluster leave --force`, or on the settings page.",
             )  # fmt: skip
         if undelivered is not None:
-            yield Alarm(
-                "settings_undelivered", "critical", undelivered.message,
-                f"{undelivered.remedy} It is tried again every few seconds by itself.".strip(),
-            )  # fmt: skip
+            yield Alarm("settings_undelivered", "critical", undelivered.message,
+                        Sentence("%(remedy)s It is tried again every few seconds by itself.",
+                                 remedy=undelivered.remedy).strip())  # fmt: skip

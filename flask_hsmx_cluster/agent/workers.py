@@ -25,7 +25,7 @@ from ..linux.clock import boot_time_s
 from ..notify.config import Target
 from ..notify.message import Message
 from ..renewal.certificate import Certificate
-from ..sentence import restored
+from ..sentence import Sentence, restored
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
@@ -186,7 +186,9 @@ class WorkerProcess:
             message = {"id": number, "verb": verb, "at": boot_time_s(), "within_s": timeout_s, "arguments": arguments}
             line = json.dumps(message).encode() + b"\n"
             if len(line) > LONGEST_LINE:
-                raise RequestRefused(f"This is too much for one request. {self.NAME} was not asked.", "Ask for less.")
+                raise RequestRefused(Sentence("This is too much for one request. %(name)s was not asked.",
+                                              name=self.NAME),
+                                     "Ask for less.")
             try:
                 patient.settimeout(timeout_s)
                 patient.sendall(line)
@@ -350,7 +352,8 @@ def look(where: str) -> Certificate:
     try:  # start no process for a closed port
         socket.create_connection((host, int(port)), CONNECT_S).close()
     except OSError as error:
-        raise RequestRefused(f"nothing answers on {where} ({error.strerror or 'in time'})") from None
+        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)",
+                                      where=where, why=error.strerror or "in time")) from None
     try:
         done = subprocess.run(
             [*BARE, *worker_module.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,

@@ -18,6 +18,7 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..http_tls import read_body, why_failed
+from ..sentence import Sentence
 from .config import ArbiterConfig, address_of
 
 #: Timeout for each of connect, handshake and reply, per member.
@@ -162,14 +163,14 @@ class Etcd:
         except TimeoutError:
             raise NoAnswer("does not answer in time") from None
         except OSError as error:
-            raise NoAnswer(f"breaks off ({_error_text(error)})") from None
+            raise NoAnswer(Sentence("breaks off (%(error)s)", error=_error_text(error))) from None
         if len(content) > ANSWER_MOST:
             raise NoAnswer("answers more than etcd does")
         if status != 200:
-            raise NoAnswer(f"answers {status}{_reason(content)}")
+            raise NoAnswer(Sentence("answers %(status)s%(content)s", status=status, content=_reason(content)))
         reply = _object(content)
         if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
-            raise NoAnswer(f"answers with an error{_reason(content)}")
+            raise NoAnswer(Sentence("answers with an error%(content)s", content=_reason(content)))
         return reply
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -181,13 +182,14 @@ class Etcd:
         try:
             context = self.context()
         except OSError as error:
-            raise NoAnswer(f"cannot be asked, as the certificates here are of no use ({_error_text(error)})") from None
+            raise NoAnswer(Sentence("cannot be asked, as the certificates here are of no use (%(error)s)",
+                                    error=_error_text(error))) from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
         except TimeoutError:
             raise NoAnswer("does not answer in time") from None
         except OSError as error:
-            raise NoAnswer(f"cannot be reached ({_error_text(error)})") from None
+            raise NoAnswer(Sentence("cannot be reached (%(error)s)", error=_error_text(error))) from None
         try:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with _bounded(plain, self._step_s):
@@ -195,7 +197,8 @@ class Etcd:
         except BaseException as error:
             plain.close()
             if isinstance(error, ssl.SSLCertVerificationError):
-                raise NoAnswer(f"is not who it should be ({error.verify_message})") from None
+                raise NoAnswer(Sentence("is not who it should be (%(verify_message)s)",
+                                        verify_message=error.verify_message)) from None
             if isinstance(error, TimeoutError):
                 raise NoAnswer("does not answer in time") from None
             if isinstance(error, OSError):

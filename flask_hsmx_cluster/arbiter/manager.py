@@ -12,6 +12,7 @@ from ..alarms import Alarm
 from ..errors import Finding
 from ..heartbeat.worker_clients import ArbiterClient, ArbiterProcess
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from .config import ArbiterConfig
 
 SET_UP_EVERY_S = 2.0
@@ -74,13 +75,16 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             else "if the two gateways lose each other altogether, both serve"
         )
         yield Alarm("arbiter", "critical" if self._stated.required else "warning",
-                    f"The arbiter does not answer ({self._why_not()}): {harm}.", self._remedy())  # fmt: skip
+                    Sentence("The arbiter does not answer (%(why_not)s): %(harm)s.",
+                             why_not=self._why_not(), harm=harm),
+                    self._remedy())  # fmt: skip
 
     def preflight(self) -> Iterator[Finding]:
         """Does it answer this gateway?"""
         if self._client.answers is not True:
-            yield Finding("arbiter", f"The arbiter does not answer this gateway: {self._why_not()}.", self._remedy(),
-                          blocking=False)  # fmt: skip
+            yield Finding("arbiter",
+                          Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._why_not()),
+                          self._remedy(), blocking=False)  # fmt: skip
 
     def _why_not(self) -> str:
         if self._client.answers is True:

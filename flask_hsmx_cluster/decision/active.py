@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from . import tables
 from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, Renewed, Send
 from .evidence import PortEvidence
@@ -93,14 +94,17 @@ class Active:
                 )
                 or "it refused"
             )
-            self.end_handover(False, f"{core.plan.peer_name} cannot take over: {reason}")
+            self.end_handover(False,
+                              Sentence("%(peer)s cannot take over: %(reason)s",
+                                       peer=core.plan.peer_name, reason=reason))
         elif beat.kind is MessageType.BYE:
             core.peer_lost = True
             core.served_since = core.now
             if beat.motive is HandoverReason.RESTART:
-                core.note("peer_restarts", "info", f"{core.plan.peer_name}'s agent is being restarted")
+                core.note("peer_restarts", "info",
+                          Sentence("%(peer)s's agent is being restarted", peer=core.plan.peer_name))
             else:
-                core.note("peer_stopped", "warning", f"{core.plan.peer_name}'s agent was stopped")
+                core.note("peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name))
         else:
             self.move_for_health()
 
@@ -125,7 +129,7 @@ class Active:
         ):
             core.peer_lost = True
             core.served_since = core.now
-            core.note("peer_lost", "warning", f"{core.plan.peer_name} is not heard any more",
+            core.note("peer_lost", "warning", Sentence("%(peer)s is not heard any more", peer=core.plan.peer_name),
                       (core.silence_words(), *core.arbiter.in_words()))
 
     def renew_before_beat(self) -> None:
@@ -166,7 +170,8 @@ class Active:
         most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
             asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
-            self.end_handover(False, f"{core.plan.peer_name} did not {asked} in time")
+            self.end_handover(False,
+                              Sentence("%(peer)s did not %(asked)s in time", peer=core.plan.peer_name, asked=asked))
         elif not core.restart.agreed:
             core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
@@ -178,7 +183,9 @@ class Active:
         if ok or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
             self._grant(handover)
         else:
-            self.end_handover(False, f"{self.core.plan.peer_name} has not confirmed the last writes: {text}")
+            self.end_handover(False,
+                              Sentence("%(peer)s has not confirmed the last writes: %(text)s",
+                                       peer=self.core.plan.peer_name, text=text))
 
     def _grant(self, handover: Handover) -> None:
         """Release the addresses, then send the grant, so that two gateways never hold one address."""
@@ -196,7 +203,7 @@ class Active:
             GRANTED_WORDS[handover.motive],
             Phase.FOLLOWING,
             evidence=(
-                f"{core.plan.peer_name} said that it is ready",
+                Sentence("%(peer)s said that it is ready", peer=core.plan.peer_name),
                 *((tables.in_words(causes, core.plan),) if causes else ()),
             ),
             keep_handover=True,
@@ -278,9 +285,9 @@ class Active:
         mine = Standing(core.served(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node)
         theirs = Standing.of(beat, core.plan.peer)
         evidence = (
-            f"terms: {core.term} here, {beat.term} there",
-            f"served clients meanwhile: {'yes' if mine.served else 'no'} here, "
-            f"{'yes' if theirs.served else 'no'} there",
+            Sentence("terms: %(term)s here, %(beat)s there", term=core.term, beat=beat.term),
+            Sentence("served clients meanwhile: %(served)s here, %(theirs)s there",
+                     served="yes" if mine.served else "no", theirs="yes" if theirs.served else "no"),
         )
         if tables.both_active_winner(mine, theirs) == core.plan.node:
             if core.now - self._both_noted > 1.0:
@@ -296,16 +303,16 @@ class Active:
         """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
-            core.step_down(
-                f"{core.plan.peer_name} still answers on {port.port}, and this gateway had claimed without proof",
-                Phase.HOLDING,
-            )
+            core.step_down(Sentence("%(peer)s still answers on %(port)s, and this gateway had claimed without proof",
+                                    peer=core.plan.peer_name, port=port.port),
+                           Phase.HOLDING)
             core.passive.begin_hold()
         elif core.now - core.since > core.plan.timing.interval_s and (
             core.now - port.conflict_announced_at >= DOUBLE_ANNOUNCE_S
         ):
             port.conflict_announced_at = core.now
-            core.note("double", "critical", f"{core.plan.peer_name} answers on {port.port} too")
+            core.note("double", "critical",
+                      Sentence("%(peer)s answers on %(port)s too", peer=core.plan.peer_name, port=port.port))
             core.do(Announce())
 
     def failover(self, event: FailoverRequested) -> None:
@@ -313,7 +320,9 @@ class Active:
         if core.role is not Role.ACTIVE:
             core.do(HandoverEnded(False, "This gateway is not active", 0.0))
         elif not core.peer_fresh():
-            core.do(HandoverEnded(False, f"{core.plan.peer_name or 'The other gateway'} does not answer", 0.0))
+            core.do(HandoverEnded(False,
+                                  Sentence("%(peer)s does not answer", peer=core.plan.peer_name or "The other gateway"),
+                                  0.0))
         elif self.handover is not None:
             core.do(HandoverEnded(False, "A hand-over is under way already", 0.0))
         elif core.renewed_at is None:
@@ -323,8 +332,11 @@ class Active:
             and (dead := core.lan.peer_dead_ports())
             and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
         ):
-            why = f"others are heard on {', '.join(dead)}, and it is not: guests could not reach it there"
-            core.do(HandoverEnded(False, f"{core.plan.peer_name} cannot take over: {why}", 0.0))
+            why = Sentence("others are heard on %(dead)s, and it is not: guests could not reach it there",
+                           dead=", ".join(dead))
+            core.do(HandoverEnded(False,
+                                  Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why),
+                                  0.0))
         else:
             self.begin_handover(event.motive)
 
@@ -350,7 +362,7 @@ class Active:
         core = self.core
         if core.role is Role.ACTIVE:
             core.health.report(REFUSED, True, core.now)
-            core.step_down(f"the kernel refused the addresses: {event.reason}", Phase.WAITING)
+            core.step_down(Sentence("the kernel refused the addresses: %(reason)s", reason=event.reason), Phase.WAITING)
             core.passive.wait_until = core.now + YIELD_S
             # By then the peer has noticed, and has claimed if it can.
             core.passive.yield_until = core.now + YIELD_S + 4 * core.plan.timing.interval_s

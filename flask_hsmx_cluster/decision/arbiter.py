@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from . import tables
 from .events import ArbiterAnswered, AskArbiter, LeaveArbiter
 from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType, Phase, Role
@@ -172,14 +173,14 @@ class Arbiter:
             return
         allowed = self.consents()
         if self.word is ArbiterReply.DENIED and allowed is False:
-            core.step_down(f"the arbiter has given the role to {core.plan.peer_name}", Phase.WAITING,
-                           (core.silence_words(), *self.in_words()))  # fmt: skip
+            core.step_down(Sentence("the arbiter has given the role to %(peer)s", peer=core.plan.peer_name),
+                           Phase.WAITING, (core.silence_words(), *self.in_words()))  # fmt: skip
         elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
             self.give_up()
 
     def give_up(self) -> None:
         """Stop serving for want of a proof."""
-        unproven = f"no proof for {self._unproven_s():.1f} s"
+        unproven = Sentence("no proof for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
         self.core.step_down("neither the other gateway nor the arbiter has confirmed it", Phase.WAITING,
                             (self.core.silence_words(), unproven, *self.in_words()))  # fmt: skip
 

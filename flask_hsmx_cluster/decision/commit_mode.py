@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from .events import FollowerSeen, SetSynchronous
 from .model import NEVER, MessageType
 
@@ -99,7 +100,8 @@ class DatabaseState:
         if on:
             since, self.degraded_since = self.degraded_since, None
             core.note("synchronous", "info", "Every write is confirmed by both gateways",
-                      () if since is None else (f"it was not for {core.now - since:.0f} s",))
+                      () if since is None
+                      else (Sentence("it was not for %(seconds)s s", seconds=f"{core.now - since:.0f}"),))
 
     def _degrade(self, why: str) -> None:
         core = self.core
@@ -107,8 +109,11 @@ class DatabaseState:
             return
         if self.degraded_since is None:
             self.degraded_since = core.now
-            core.note("degraded", "critical", f"Writes are no longer confirmed by {core.plan.peer_name}: {why}",
-                      (f"term {core.term}", "what is written from now on exists on this gateway alone"))
+            core.note(
+                "degraded", "critical",
+                Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=core.plan.peer_name, why=why),
+                (Sentence("term %(term)s", term=core.term), "what is written from now on exists on this gateway alone"),
+            )
             core.send(MessageType.BEAT)
         if self._consent_until == NEVER:
             self._consent_until = core.now + CONSENT_MOST_S

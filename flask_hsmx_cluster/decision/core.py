@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from ..sentence import Sentence
 from . import events, tables
 from .active import Active
 from .arbiter import Arbiter
@@ -247,7 +248,7 @@ class Core:
         self.note(
             "late",
             "warning",
-            f"This gateway's agent stood still for {gap_s * 1000:.0f} ms",
+            Sentence("This gateway's agent stood still for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
             ("it trusts none of its timers and listens first",),
         )
         if self.role is Role.ACTIVE:
@@ -338,7 +339,8 @@ class Core:
             self.reset_probe_counts()
         if self.peer_lost:
             self.peer_lost = False
-            self.note("peer_back", "info", f"{self.plan.peer_name} is heard again on {event.path}")
+            self.note("peer_back", "info",
+                      Sentence("%(peer)s is heard again on %(path)s", peer=self.plan.peer_name, path=event.path))
             if self.role is Role.ACTIVE:
                 self.do(Announce())  # every regained contact is announced (keepalived #166)
         if self.restart.heard(beat):
@@ -376,7 +378,7 @@ class Core:
                 "critical",
                 "Another machine with this gateway's identity is alive",
                 (
-                    f"it answered this gateway's challenge on {event.path}",
+                    Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
                     "this gateway claims nothing while it is heard; an active one goes on",
                 ),
             )
@@ -403,11 +405,12 @@ class Core:
         self.passive.burst = self.passive.hold = None
         self.passive.wait_logged = False
         if not keep_handover:
-            self.active.end_handover(False, f"This gateway became passive: {why}")
+            self.active.end_handover(False, Sentence("This gateway became passive: %(why)s", why=why))
         self.passive.peer_passive_since = None
         self.passive.next_probe = self.now
         self.reset_probe_counts()
-        self.note("passive", "warning" if not keep_handover else "info", f"Became passive: {why}", evidence)
+        self.note("passive", "warning" if not keep_handover else "info", Sentence("Became passive: %(why)s", why=why),
+                  evidence)
         if not keep_handover:
             self.send(MessageType.BEAT)
 
@@ -433,7 +436,7 @@ class Core:
         self.role, self.phase, self.term, self.why, self.since = Role.ACTIVE, Phase.LEADING, term, why, self.now
         self.passive.burst = self.passive.hold = self.passive.granted = None
         self.passive.settled = True
-        self.active.end_handover(False, f"This gateway became active again: {why}")
+        self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
         self.active.out_of_hold = out_of_hold
         self.served_since = self.now
         self.renewed_at = None
@@ -443,9 +446,10 @@ class Core:
         # A hold lasts a whole lease, and no service outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
         self.send(MessageType.BEAT)
-        self.note("active", "info", f"Became active in term {term}: {why}", evidence)
+        self.note("active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence)
         if not self.terms.on_disk(term):
-            self.note("term_not_on_disk", "critical", f"Term {term} could not be written to disk beforehand")
+            self.note("term_not_on_disk", "critical",
+                      Sentence("Term %(term)s could not be written to disk beforehand", term=term))
         self.terms.watch(term)
 
     def _refuse_claim(self) -> None:

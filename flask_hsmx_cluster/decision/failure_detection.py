@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from .events import AddressSeen, Announce, Carrier, StrangerSeen
 from .model import NEVER, Cause, CauseKind, Heartbeat, MessageType, Phase, Role
 
@@ -100,12 +101,10 @@ class Lan:
                 continue
             del port.unsigned[mac]
             if not port.conflict(core.now):
-                core.note(
-                    "conflict",
-                    "critical",
-                    f"Another device ({mac.hex(':')}) uses {address} on {port.port}",
-                    ("its MAC is neither gateway's: it delays nothing, and is announced against",),
-                )
+                core.note("conflict", "critical",
+                          Sentence("Another device (%(mac)s) uses %(address)s on %(port)s",
+                                   mac=mac.hex(":"), address=address, port=port.port),
+                          ("its MAC is neither gateway's: it delays nothing, and is announced against",))
             port.conflict_at, port.conflict_mac = core.now, mac
 
     def stranger(self, event: StrangerSeen) -> None:
@@ -210,6 +209,15 @@ class Stalls:
             core.note(
                 "stall",
                 "warning",
-                f"{core.plan.peer_name}'s machine stood still for {silent_s * 1000:.0f} ms",
-                (f"from now on it must be silent for {self.dead_time_s() * 1000:.0f} ms before it counts as gone",),
+                Sentence(
+                    "%(peer)s's machine stood still for %(ms)s ms",
+                    peer=core.plan.peer_name,
+                    ms=f"{silent_s * 1000:.0f}",
+                ),
+                (
+                    Sentence(
+                        "from now on it must be silent for %(ms)s ms before it counts as gone",
+                        ms=f"{self.dead_time_s() * 1000:.0f}",
+                    ),
+                ),
             )

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from .events import DataKept, Extend, HandoverEnded, KeepData, RestartRequested, Send
 from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
 
@@ -111,7 +112,9 @@ class Restart:
         core = self.core
         if not self._extending:
             return
-        core.note("restart", "info", f"This gateway's agent is restarted; its addresses stay for {self.within_s:.0f} s")
+        core.note("restart", "info",
+                  Sentence("This gateway's agent is restarted; its addresses stay for %(seconds)s s",
+                           seconds=f"{self.within_s:.0f}"))
         self._say_goodbye()
         core.active.end_handover(True, "")
 
@@ -157,9 +160,16 @@ class Restart:
         core.passive.peer_lease_until = self.peer_until  # the offer's was longer
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.note(
-                "peer_restarts", "info", f"{core.plan.peer_name}'s agent is being restarted",
-                (f"its addresses stay where they are for up to {self.peer_until - core.now:.0f} s",),
-            )  # fmt: skip
+                "peer_restarts",
+                "info",
+                Sentence("%(peer)s's agent is being restarted", peer=core.plan.peer_name),
+                (
+                    Sentence(
+                        "its addresses stay where they are for up to %(seconds)s s",
+                        seconds=f"{self.peer_until - core.now:.0f}",
+                    ),
+                ),
+            )
             core.passive.burst = None
             core.passive.begin_hold()
         return True

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from . import tables
 from .active import GRANTED_WORDS, HANDOVER_MOST_S
 from .events import HandoverEnded, Send, TakeOverRequested
@@ -144,7 +145,7 @@ class Passive:
         if beat.role is Role.ACTIVE:
             self.granted = None
             if core.active.handover and core.active.handover.granted:
-                core.active.end_handover(True, f"{core.plan.peer_name} is active")
+                core.active.end_handover(True, Sentence("%(peer)s is active", peer=core.plan.peer_name))
             if self.burst and self.burst.heard:
                 self.burst = None
             if self.adopting is not None:
@@ -172,8 +173,10 @@ class Passive:
         core.claim(
             GRANTED_WORDS[grant.motive],
             (
-                f"{core.plan.peer_name} released the addresses and passed term {grant.term}",
-                *((f"its health: {tables.in_words(grant.causes, core.plan)}",) if grant.causes else ()),
+                Sentence("%(peer)s released the addresses and passed term %(term)s",
+                         peer=core.plan.peer_name, term=grant.term),
+                *((Sentence("its health: %(causes)s",
+                            causes=tables.in_words(grant.causes, core.plan)),) if grant.causes else ()),
             ),
             released=True,
             motive=grant.motive,
@@ -261,11 +264,18 @@ class Passive:
             core.claim(
                 "both gateways were passive, and this one goes first"
                 if winner == core.plan.node
-                else f"both gateways were passive, and {core.plan.peer_name} did not go first within {waited_s:.1f} s",
+                else Sentence(
+                    "both gateways were passive, and %(peer)s did not go first within %(seconds)s s",
+                    peer=core.plan.peer_name,
+                    seconds=f"{waited_s:.1f}",
+                ),
                 (
-                    f"health here: {tables.in_words(mine.causes, core.plan)}; there: "
-                    f"{tables.in_words(theirs.causes, core.plan)}",
-                    f"last terms: {mine.term} here, {theirs.term} there",
+                    Sentence(
+                        "health here: %(causes)s; there: %(theirs)s",
+                        causes=tables.in_words(mine.causes, core.plan),
+                        theirs=tables.in_words(theirs.causes, core.plan),
+                    ),
+                    Sentence("last terms: %(term)s here, %(theirs)s there", term=mine.term, theirs=theirs.term),
                 ),
             )
 
@@ -336,29 +346,27 @@ class Passive:
                 return
             barred = not consent
         evidence = (
-            *(f"{burst.sent} of {burst.sent} probes unanswered on {name}" for name in core.paths),
+            *(Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s",
+                       sent=burst.sent, name=name) for name in core.paths),
             *(self._reading_words(name, reading, burst) for name, reading in readings.items()),
             *((CLONE_WORDS,) if clone else ()),
             *core.arbiter.in_words(),
         )
         if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
-            core.claim(
-                f"no sign of {core.plan.peer_name} for {silent_for:.1f} s",
-                (*evidence, "gates postpone a claim, they do not forbid it"),
-            )
+            core.claim(Sentence("no sign of %(peer)s for %(seconds)s s",
+                                peer=core.plan.peer_name, seconds=f"{silent_for:.1f}"),
+                       (*evidence, "gates postpone a claim, they do not forbid it"))
         elif verdict is Verdict.CLAIM and not barred:
-            core.claim(
-                f"{core.plan.peer_name or 'the other gateway'} is gone: {burst.reason}"
-                if core.plan.peer
-                else "it is the only gateway of its cluster",
-                evidence,
-            )
+            core.claim(Sentence("%(peer)s is gone: %(reason)s",
+                                peer=core.plan.peer_name or "the other gateway", reason=burst.reason)
+                       if core.plan.peer
+                       else "it is the only gateway of its cluster",
+                       evidence)
         elif verdict is Verdict.HOLD:
-            core.note(
-                "hold", "warning",
-                f"{core.plan.peer_name}'s heartbeats are gone, but its address answers: somebody alive holds it",
-                evidence,
-            )
+            core.note("hold", "warning",
+                      Sentence("%(peer)s's heartbeats are gone, but its address answers: somebody alive holds it",
+                               peer=core.plan.peer_name),
+                      evidence)
             self.begin_hold()
         else:
             if not self.wait_logged:
@@ -370,7 +378,8 @@ class Passive:
                     if barred
                     else "silence proves nothing here"
                 )
-                core.note("wait", "warning", f"{core.plan.peer_name} is not heard, but {why}", evidence)
+                core.note("wait", "warning",
+                          Sentence("%(peer)s is not heard, but %(why)s", peer=core.plan.peer_name, why=why), evidence)
             core.phase = Phase.WAITING
             self.wait_until = burst.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
             if core.now < core.arbiter.not_before() < self.wait_until:
@@ -397,7 +406,7 @@ class Passive:
         ):
             core.claim(
                 "the agent was restarted and its lease is still valid",
-                (f"no other active gateway was heard during a burst of {burst.sent} probes",),
+                (Sentence("no other active gateway was heard during a burst of %(sent)s probes", sent=burst.sent),),
                 term,
             )
         else:
@@ -448,10 +457,18 @@ class Passive:
             restarted = core.restart.peer_until > hold.since
             ended = "agent did not come back from its restart" if restarted else "lease ended"
             core.claim(
-                f"{core.plan.peer_name}'s {ended}, and its address stopped answering",
+                Sentence(
+                    "%(peer)s's %(ended)s, and its address stopped answering", peer=core.plan.peer_name, ended=ended
+                ),
                 (
-                    f"heartbeats gone for {core.now - (core.peer_at or core.began):.1f} s",
-                    f"{questions} probes unanswered since {(core.now - since) * 1000:.0f} ms ago",
+                    Sentence(
+                        "heartbeats gone for %(seconds)s s", seconds=f"{core.now - (core.peer_at or core.began):.1f}"
+                    ),
+                    Sentence(
+                        "%(questions)s probes unanswered since %(ms)s ms ago",
+                        questions=questions,
+                        ms=f"{(core.now - since) * 1000:.0f}",
+                    ),
                     *core.arbiter.in_words(),
                 ),
                 out_of_hold=True,
@@ -476,17 +493,28 @@ class Passive:
         if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.clone_near():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
             core.claim(
-                f"{event.by} ended the wait for {core.plan.peer_name}",
+                Sentence("%(by)s ended the wait for %(peer)s", by=event.by, peer=core.plan.peer_name),
                 (
-                    f"{core.plan.peer_name} has not been heard for {silent_s:.1f} s",
-                    *(f"{name}: its address {'answers' if port.unanswered == 0 else 'does not answer'}"
-                      for name, port in core.ports.items()),
+                    Sentence(
+                        "%(peer)s has not been heard for %(seconds)s s",
+                        peer=core.plan.peer_name,
+                        seconds=f"{silent_s:.1f}",
+                    ),
+                    *(
+                        Sentence(
+                            "%(name)s: its address %(value)s",
+                            name=name,
+                            value="answers" if port.unanswered == 0 else "does not answer",
+                        )
+                        for name, port in core.ports.items()
+                    ),
                     "an operator's word: nothing shows that the other gateway has released the addresses",
                 ),
-            )  # fmt: skip
+            )
             core.do(HandoverEnded(True, "", 0.0))
         elif core.clone_near():
-            core.do(HandoverEnded(False, f"This gateway waits because {CLONE_WORDS}", 0.0))
+            core.do(HandoverEnded(False,
+                                  Sentence("This gateway waits because %(clone_words)s", clone_words=CLONE_WORDS), 0.0))
         else:
             core.do(HandoverEnded(False, "This gateway does not wait for the other one", 0.0))
 
@@ -520,7 +548,8 @@ class Passive:
             self.burst = None
         if self.hold:
             self.hold = None
-            core.note("hold_ended", "info", f"{core.plan.peer_name} is heard again on {path}")
+            core.note("hold_ended", "info",
+                      Sentence("%(peer)s is heard again on %(path)s", peer=core.plan.peer_name, path=path))
         if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
             core.phase = Phase.FOLLOWING
             core.reset_probe_counts()

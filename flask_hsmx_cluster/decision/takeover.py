@@ -12,6 +12,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from . import events
 from .model import MOST_TERM, NEVER, Term
 
@@ -127,11 +128,14 @@ class Takeover:
         if event.ok:
             core.data.writable = core.term == event.term and core.leading()
             if core.data.writable and core.behind:
-                core.note("data_stale", "critical" if core.plan.synchronous else "warning",
-                          f"The data may be older than that of {core.plan.peer_name}",
-                          (f"{core.plan.peer_name} may have gone on without waiting for this gateway",))
+                core.note(
+                    "data_stale", "critical" if core.plan.synchronous else "warning",
+                    Sentence("The data may be older than that of %(peer)s", peer=core.plan.peer_name),
+                    (Sentence("%(peer)s may have gone on without waiting for this gateway", peer=core.plan.peer_name),),
+                )
         else:
-            core.note("data_not_writable", "critical", f"The database could not be made writable: {event.text}")
+            core.note("data_not_writable", "critical",
+                      Sentence("The database could not be made writable: %(text)s", text=event.text))
         if self.state is State.PROMOTING_DATABASE and event.term == core.term:
             self._prepare_services()
 
@@ -152,7 +156,7 @@ class Takeover:
             return
         if self.state is State.PROMOTING_DATABASE:
             core.note("data_late", "warning", "The addresses did not wait any longer for the database",
-                      (f"{PROMOTE_MOST_S * 1000:.0f} ms have passed",))
+                      (Sentence("%(ms)s ms have passed", ms=f"{PROMOTE_MOST_S * 1000:.0f}"),))
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
             self.database_yielded(events.DataYielded(False, f"not within {YIELD_MOST_S * 1000:.0f} ms"))
@@ -162,8 +166,9 @@ class Takeover:
         if core.now >= self.timeout_at and self.state in (State.PREPARING_SERVICES, State.RETIRING_SERVICES):
             retiring = self.state is State.RETIRING_SERVICES
             what = "The hand-over" if retiring else "The addresses"
-            core.note("services_late", "warning", f"{what} did not wait any longer for services and hooks",
-                      (f"{self.services_timeout_s():.1f} s have passed",))
+            core.note("services_late", "warning",
+                      Sentence("%(what)s did not wait any longer for services and hooks", what=what),
+                      (Sentence("%(seconds)s s have passed", seconds=f"{self.services_timeout_s():.1f}"),))
             self.services_ready(events.ServicesReady(core.term, retiring))
 
     def services_timeout_s(self) -> float:

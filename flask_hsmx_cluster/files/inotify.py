@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from ..errors import ClusterError
+from ..sentence import Sentence
 
 _CLOSE_WRITE, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x8, 0x40, 0x80, 0x100, 0x200
 _OVERFLOW, _IGNORED, _ONLYDIR, _DONT_FOLLOW, _IS_DIR = 0x4000, 0x8000, 0x0100_0000, 0x0200_0000, 0x4000_0000
@@ -47,7 +48,8 @@ class _Queue:
         self._wanted = wanted | _ONLYDIR | _DONT_FOLLOW | _EXCL_UNLINK
         self.descriptor: int = _libc.inotify_init1(os.O_CLOEXEC | os.O_NONBLOCK)
         if self.descriptor < 0:
-            raise ClusterError(f"Files cannot be watched: {os.strerror(ctypes.get_errno())}.",
+            raise ClusterError(Sentence("Files cannot be watched: %(get_errno)s.",
+                                        get_errno=os.strerror(ctypes.get_errno())),
                                "Raise the sysctl fs.inotify.max_user_instances.")  # fmt: skip
         self.close = weakref.finalize(self, os.close, self.descriptor)
         self._prefixes: dict[int, bytes] = {}  # by watch descriptor

@@ -25,6 +25,7 @@ from ..linux.clock import boot_time_s
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import routes_between
+from ..sentence import Sentence
 from . import status
 from .config import Files, Tree, Way, way
 from .dry_run import DELETIONS_MOST, DELETIONS_PART
@@ -324,9 +325,10 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
-            raise RequestRefused(f"No deletions wait in {tree!r:.40} on this gateway.", "See its passive gateway.")
+            raise RequestRefused(Sentence("No deletions wait in %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
+                                 "See its passive gateway.")
         self._worker.ask("allow", tree=tree, deletions=waiting)
-        text = f"{waiting:,} deletions in the files {tree} were allowed"
+        text = Sentence("%(waiting)s deletions in the files %(tree)s were allowed", waiting=f"{waiting:,}", tree=tree)
         self._cluster.store.record("files_allowed", "info", text)
         self._pull({tree: None})
         return {"allowed": waiting}
@@ -360,9 +362,11 @@ class FilesManager(WorkerManager[FilesProcess]):
         if heads is None or not self._cluster.has_peer(heads):
             return
         if problem is not None:
-            yield Alarm("files", "warning", f"Files are not kept as one: {problem.message}", problem.remedy)
+            yield Alarm("files", "warning", Sentence("Files are not kept as one: %(why)s", why=problem.message),
+                        problem.remedy)
         if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
-            yield Alarm("files_login", "warning", f"The other gateway cannot log in for its files: {wrong}",
+            yield Alarm("files_login", "warning",
+                        Sentence("The other gateway cannot log in for its files: %(wrong)s", wrong=wrong),
                         "See docs/files.md.")  # fmt: skip
         for tree in self._files.trees:
             yield from self._tree_alarms(tree)
@@ -371,32 +375,35 @@ class FilesManager(WorkerManager[FilesProcess]):
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
         if state["state"] == "asks_there":
             yield Alarm(f"peer_files_asks_{tree.name}", "critical",
-                        f"{state['asks']:,} files {tree.name} are gone here: the other gateway still has them, and "
-                        "asks before it deletes them",
+                        Sentence("%(asks)s files %(name)s are gone here: the other gateway still has them, and asks "
+                                 "before it deletes them", asks=f"{state['asks']:,}", name=tree.name),
                         "See why they are gone; then go to the other gateway's own page Files.")  # fmt: skip
         elif state["asks"]:
-            text = (
-                f"The other gateway lacks {state['asks']:,} of the {state['of']:,} files {tree.name} that are here: "
-                f"nothing is deleted before you allow it (limit: {DELETIONS_PART:.0%} or {DELETIONS_MOST:,})"
-            )
+            text = Sentence("The other gateway lacks %(asks)s of the %(of)s files %(name)s that are here: nothing is "
+                            "deleted before you allow it (limit: %(deletions_part)s or %(limit)s)",
+                            asks=f"{state['asks']:,}", of=f"{state['of']:,}", name=tree.name,
+                            deletions_part=f"{DELETIONS_PART:.0%}", limit=f"{DELETIONS_MOST:,}")
             yield Alarm(f"files_asks_{tree.name}", "critical", text,
-                        "See why they are gone. If it was on purpose, allow it on this gateway's page Files, or: "
-                        f"flask cluster files allow-deletions {tree.name}")  # fmt: skip
+                        Sentence("See why they are gone. If it was on purpose, allow it on this gateway's page Files, "
+                                 "or: flask cluster files allow-deletions %(name)s", name=tree.name))  # fmt: skip
         if state["state"] == "failed":
             yield Alarm(f"files_failed_{tree.name}", "warning",
-                        f"The files {tree.name} cannot be copied: {state['error']}",
+                        Sentence("The files %(name)s cannot be copied: %(error)s",
+                                 name=tree.name, error=state["error"]),
                         state["remedy"] or "It is tried again by itself.")  # fmt: skip
         if state["state"] == "absent":
-            yield Alarm(f"files_absent_{tree.name}", "warning", f"{tree.path} is not there, or cannot be read",
+            yield Alarm(f"files_absent_{tree.name}", "warning",
+                        Sentence("%(path)s is not there, or cannot be read", path=tree.path),
                         "Make it, for the agent's user to read and write; see docs/files.md.")  # fmt: skip
         if state["unreadable"]:
             count, first = state["unreadable_count"], state["unreadable"][0]
             yield Alarm(f"files_unreadable_{tree.name}", "warning",
-                        f"{count:,} of the files {tree.name} cannot be read, such as {first}",
+                        Sentence("%(count)s of the files %(name)s cannot be read, such as %(first)s",
+                                 count=f"{count:,}", name=tree.name, first=first),
                         "Let the agent's user read them; see docs/files.md.")  # fmt: skip
         if state["state"] == "undeclared":
             yield Alarm(f"files_undeclared_{tree.name}", "warning",
-                        f"The other gateway declares no files {tree.name}",
+                        Sentence("The other gateway declares no files %(name)s", name=tree.name),
                         "Give both gateways the same firmware and configuration.")  # fmt: skip
 
     def _record(self, found: dict[str, Any]) -> None:
@@ -404,7 +411,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         for name, result in (found.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
                 self._recorded[name] = result["aside"]
-                text = f"Files {name} that the other gateway lacks, or has otherwise, were kept aside"
+                text = Sentence("Files %(name)s that the other gateway lacks, or has otherwise, were kept aside",
+                                name=name)
                 self._cluster.store.record("files_aside", "info", text, [result["aside"]])
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ..agent.config import AgentConfig
 from ..errors import Finding, RequestRefused
+from ..sentence import Sentence
 from .config import Files
 from .ssh import public_key
 
@@ -21,14 +22,19 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
     files = config.stated_files
     for program, package in (("rsync", "rsync"), ("ssh", "openssh-client")):
         if shutil.which(program) is None:
-            yield Finding("files_program", f"{program} is not installed on {config.node_name}: files are not copied.",
-                          f"Install {package}.", blocking=False)  # fmt: skip
+            yield Finding("files_program",
+                          Sentence("%(program)s is not installed on %(node_name)s: files are not copied.",
+                                   program=program, node_name=config.node_name),
+                          Sentence("Install %(package)s.", package=package), blocking=False)  # fmt: skip
     if wrong := login_problem(config.state_dir, host_key(files)):
-        yield Finding("files_login", f"Nobody can log in to {config.node_name} to copy its files: {wrong}.",
+        yield Finding("files_login",
+                      Sentence("Nobody can log in to %(node_name)s to copy its files: %(wrong)s.",
+                               node_name=config.node_name, wrong=wrong),
                       "See docs/files.md.", blocking=False)  # fmt: skip
     for tree in files.trees:
         if not os.access(tree.path, os.R_OK | os.W_OK | os.X_OK):
-            text = f"{tree.path} on {config.node_name} is not there, or the agent's user cannot read and write it."
+            text = Sentence("%(path)s on %(node_name)s is not there, or the agent's user cannot read and write it.",
+                            path=tree.path, node_name=config.node_name)
             yield Finding("files_directory", text, "See docs/files.md.", blocking=False)
 
 
@@ -49,7 +55,8 @@ def login_problem(state_dir: str, key: str) -> str:
     except KeyError:
         return "the agent's user is not in the system's list"
     if os.path.realpath(user.pw_dir) != os.path.realpath(state_dir):
-        return f"the home directory of the agent's user is {user.pw_dir} instead of {state_dir}"
+        return Sentence("the home directory of the agent's user is %(pw_dir)s instead of %(state_dir)s",
+                        pw_dir=user.pw_dir, state_dir=state_dir)
     if os.path.basename(user.pw_shell) in ("nologin", "false"):
-        return f"the shell of the agent's user is {user.pw_shell}: it lets nothing run"
+        return Sentence("the shell of the agent's user is %(pw_shell)s: it lets nothing run", pw_shell=user.pw_shell)
     return ""

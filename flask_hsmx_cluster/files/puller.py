@@ -20,6 +20,7 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from . import dry_run
 from .config import STAGING, TEMPORARY, Tree
 from .rsync import Source, pull
@@ -235,22 +236,24 @@ class Puller:
             except SourceUnreachable as error:  # the next link resumes the transfer
                 failures.append(f"{source.host}: {error.message}")
         why = "; ".join(failures) or "no link"
-        raise ClusterError(f"The other gateway could not be reached for its files ({why}).",
+        raise ClusterError(Sentence("The other gateway could not be reached for its files (%(why)s).", why=why),
                            "See whether its sshd, or its rsync daemon, answers, and the firewalls.")  # fmt: skip
 
     def _prepare(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
-            raise ClusterError(f"{tree.path} is no directory on this gateway.", "Make it, for the agent to write in.")
+            raise ClusterError(Sentence("%(path)s is no directory on this gateway.", path=tree.path),
+                               "Make it, for the agent to write in.")
         temporary = root / TEMPORARY
         try:
             if temporary.is_symlink() or (temporary.exists() and temporary.stat().st_uid != os.geteuid()):
-                raise ClusterError(f"{temporary} is not the agent's own.", "Remove it.")  # could point anywhere
+                raise ClusterError(Sentence("%(temporary)s is not the agent's own.", temporary=temporary),
+                                   "Remove it.")  # could point anywhere
             temporary.mkdir(mode=0o700, exist_ok=True)
             for former in temporary.iterdir():  # left by an interrupted pass
                 former.unlink()
         except OSError as error:
-            raise ClusterError(f"{tree.path} cannot be written: {error.strerror}.",
+            raise ClusterError(Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=error.strerror),
                                "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
@@ -262,7 +265,9 @@ class Puller:
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
         plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
         if not dry_run.has_space(plan.size, _free(tree.path)):
-            raise ClusterError(f"There is no room for {plan.size:,} bytes of {tree.name}.", "Make room on the disk.")
+            raise ClusterError(Sentence("There is no room for %(size)s bytes of %(name)s.",
+                                        size=f"{plan.size:,}", name=tree.name),
+                               "Make room on the disk.")
         with self._lock:
             asks = dry_run.needs_approval(
                 plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
@@ -280,11 +285,11 @@ class Puller:
         if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_space(
             plan.replaced, _free(str(backup.parent))
         ):
-            raise ClusterError(
-                f"There is no room for the {plan.replaced:,} bytes of {tree.name} that only this gateway has: they are "
-                "kept aside before anything is overwritten.",
-                f"Make room on the disk of {backup.parent}; what lies there may be moved elsewhere.",
-            )
+            raise ClusterError(Sentence("There is no room for the %(replaced)s bytes of %(name)s that only this "
+                                        "gateway has: they are kept aside before anything is overwritten.",
+                                        replaced=f"{plan.replaced:,}", name=tree.name),
+                               Sentence("Make room on the disk of %(parent)s; what lies there may be moved elsewhere.",
+                                        parent=backup.parent))
         if plan.files or plan.deletions:
             argv = pull(self._rsync, source, tree, *files, delete_most=0 if asks else plan.deletions,
                         backup_dir=str(backup or ""), checksum=repair)  # fmt: skip
@@ -369,7 +374,8 @@ class Puller:
         progress = self._running[tree.name]
         progress.files, progress.size = files, size
         if not dry_run.has_space(0, _free(tree.path)):
-            raise ClusterError(f"The copy of {tree.name} was ended: the disk is nearly full.", "Make room on the disk.")
+            raise ClusterError(Sentence("The copy of %(name)s was ended: the disk is nearly full.", name=tree.name),
+                               "Make room on the disk.")
 
     def _lines(
         self, argv: list[str], given: bytes = b"", result: PullResult | None = None
@@ -409,9 +415,10 @@ class Puller:
             harmless = all(map(_TRUNCATED.search, complaints.splitlines()))
             result.partly = message if code == _PARTIAL and not harmless else ""
         elif code in _LOCAL_ERRORS:
-            raise ClusterError(f"The copy failed: {message}", "See the agent's log and the disk.")
+            raise ClusterError(Sentence("The copy failed: %(message)s", message=message),
+                               "See the agent's log and the disk.")
         elif code not in (_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT):
-            raise SourceUnreachable(message or f"rsync ended with {code}")
+            raise SourceUnreachable(message or Sentence("rsync ended with %(code)s", code=code))
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

@@ -8,6 +8,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summariz
 from typing import Any
 
 from ..errors import ConfigError, Finding
+from ..sentence import Sentence
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
@@ -62,17 +63,19 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
         known = " or ".join(dict.fromkeys(str(peer.address) for peer in peers)) or "such as 192.0.2.2"
         wide = [source for source in rule.sources if source.num_addresses > 1]
         if not rule.sources:
-            yield Finding(
-                "firewall_anybody", f"{ports} {be} open to anybody: {rule.where} names no source address.",
-                f"Give it a single source address, the other gateway's: {known}.", blocking=False,
-            )
+            yield Finding("firewall_anybody",
+                          Sentence("%(ports)s %(be)s open to anybody: %(where)s names no source address.",
+                                   ports=ports, be=be, where=rule.where),
+                          Sentence("Give it a single source address, the other gateway's: %(known)s.", known=known),
+                          blocking=False)
         elif wide:
             names = ", ".join(map(str, wide[:3])) + (f" and {len(wide) - 3} more" if len(wide) > 3 else "")
             ranges = "a whole range" if len(wide) == 1 else "whole ranges"
-            yield Finding(
-                "firewall_range", f"{ports} {be} open to {names}, {ranges}, by {rule.where}.",
-                f"Name single addresses in its place: the other gateway's, {known}.", blocking=False,
-            )
+            yield Finding("firewall_range",
+                          Sentence("%(ports)s %(be)s open to %(names)s, %(ranges)s, by %(where)s.",
+                                   ports=ports, be=be, names=names, ranges=ranges, where=rule.where),
+                          Sentence("Name single addresses in its place: the other gateway's, %(known)s.", known=known),
+                          blocking=False)
 
 
 def stated(rules: Iterable[Any]) -> list[Allowed]:

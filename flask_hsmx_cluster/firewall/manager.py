@@ -15,6 +15,7 @@ from ..linux import nftables
 from ..peer.rpc import PeerRPC
 from ..preflight import ports
 from ..preflight.checks import Report, routes_between
+from ..sentence import Sentence
 from ..services.participant_config import tracks_connections
 from . import rules as firewall_rules
 from .check import allowed, check, closes
@@ -125,11 +126,12 @@ class FirewallManager(Manager):
             theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
         except (ClusterError, KeyError, TypeError, ValueError) as error:
             why = error.message if isinstance(error, ClusterError) else "its answer cannot be read."
-            yield Finding(
-                "ports_untried", f"{peer.name} could not be asked to try the ports of {own}: {why}",
-                "See the ports that are closed in the other direction first; both gateways must be up to date.",
-                blocking=False,
-            )
+            yield Finding("ports_untried",
+                          Sentence("%(name)s could not be asked to try the ports of %(own)s: %(why)s",
+                                   name=peer.name, own=own, why=why),
+                          "See the ports that are closed in the other direction first; both gateways must be up to "
+                          "date.",
+                          blocking=False)
         yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, cluster.config)
         yield from ports.check_heard(self._heard(), here, port, peer.name, own)
         if heard is not None:
@@ -166,8 +168,7 @@ def _named(texts: Sequence[str]) -> list[Peer]:
             if "%" in text or address.is_multicast or address.is_unspecified or address.is_loopback:
                 raise ValueError
         except ValueError:
-            raise RequestRefused(
-                f"{text[:60]!r} is not an address of a gateway.", "Enter single addresses, such as 192.168.254.2."
-            ) from None
+            raise RequestRefused(Sentence("%(text)s is not an address of a gateway.", text=repr(text[:60])),
+                                 "Enter single addresses, such as 192.168.254.2.") from None
         found.append(Peer(address))
     return found

@@ -16,6 +16,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux import nftables
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from ..settings.revisions import Revision
 from ..settings.values import Address
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
@@ -88,7 +89,8 @@ class PacketTable:
         if not self.wanted or problem is None:
             return []
         return [Alarm("firewall_table", "warning",
-                      f"The cluster's own packet rules cannot be set on this gateway: {problem.message}",
+                      Sentence("The cluster's own packet rules cannot be set on this gateway: %(why)s",
+                               why=problem.message),
                       problem.remedy or "It is tried again every few seconds by itself.")]  # fmt: skip
 
     @property

@@ -15,6 +15,7 @@ from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
 from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
 from ..networks.rules import router_of
+from ..sentence import Sentence
 from . import topology
 from .announcements import FrameBook
 from .topology import Membership
@@ -99,7 +100,7 @@ def look_for_one(book: FrameBook, port: str, address: str, timeout_s: float) -> 
     """
     found = next((candidate for candidate in ports_now() if candidate.name == port), None)
     if found is None or not found.mac:
-        raise NetworkError(f"There is no port {port} on this gateway.", "Choose one that exists.")
+        raise NetworkError(Sentence("There is no port %(port)s on this gateway.", port=port), "Choose one that exists.")
     frames = book.frames([FrameRequest(address, found.mac)])[0]
     wire = PortSocket(port, found.index, mac_of(found))
     try:

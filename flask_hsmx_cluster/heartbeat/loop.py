@@ -29,6 +29,7 @@ from ..linux.netlink import MonitorSocket, RequestSocket
 from ..linux.packet_socket import FrameSender, PortSocket
 from ..linux.ports import Port, ignore_routers, prepare_port
 from ..linux.virtual_mac import is_virtual, virtual_mac
+from ..sentence import Sentence
 from . import topology
 from .announcements import Announcer, FrameBook, PortFrames
 from .data_freshness import FreshnessTracker
@@ -159,7 +160,7 @@ class HeartbeatLoop:
         missing = sorted(virtual - found.keys())  # networks and aliases of a port that is missing can wait for it
         if missing:
             raise NetworkError(
-                f"There is no port {', '.join(missing)} on this gateway.",
+                Sentence("There is no port %(missing)s on this gateway.", missing=", ".join(missing)),
                 "Choose a port that exists, or plug it in.",
             )
         for name in topology.shared_by_port(membership.settings):
@@ -192,7 +193,7 @@ class HeartbeatLoop:
             return {}
         if action == "maintenance":
             return self._maintain(bool(arguments["on"]), int(arguments.get("duration_s", 3600)))
-        raise RequestRefused(f"There is no action {action!r}.")
+        raise RequestRefused(Sentence("There is no action %(action)s.", action=repr(action)))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         if bad or ((session := self._session) and session.core.health.causes):  # else it would change nothing
@@ -250,7 +251,9 @@ class HeartbeatLoop:
                 notify.ping()
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
-                    self.clerk.record("clock_step", "info", f"The clock was set by {offset - wall_offset:+.1f} s")
+                    self.clerk.record("clock_step", "info",
+                                      Sentence("The clock was set by %(seconds)s s",
+                                               seconds=f"{offset - wall_offset:+.1f}"))
                     self._clock_stepped()
                 wall_offset = offset
                 self._slow_tick(now)
@@ -526,9 +529,9 @@ class HeartbeatLoop:
             try:
                 self._apply(membership)
             except ClusterError as error:
-                text = f"The network changed, and: {error.message}"
+                text = Sentence("The network changed, and: %(why)s", why=error.message)
             except (OSError, TimeoutError) as error:
-                text = f"The network changed, and: {error}"
+                text = Sentence("The network changed, and: %(error)s", error=error)
         if text:
             self.call(self._mark_stale)
             if text != self._reapply_failed:

@@ -17,6 +17,7 @@ from ..linux.netlink import KernelAddress
 from ..linux.ping import EchoSocket, Question
 from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
+from ..sentence import Sentence
 from .runtime import NodeRuntime
 
 #: Addresses probed per port: virtual IPs first, then networks.
@@ -164,19 +165,20 @@ class Routing:
             self._has_forwarded.add(forwarder)
         if on is not False or forwarder not in self._has_forwarded:
             return None
-        return PortFault(
-            port, f"This gateway does not forward IPv{version} on {port}: guests do not reach the outside through it.",
-            f"Run `sysctl net/ipv{version}/conf/{device}/forwarding=1`, and see that this outlasts a reboot.",
-        )  # fmt: skip
+        return PortFault(port,
+                         Sentence("This gateway does not forward IPv%(version)s on %(port)s: guests do not reach the "
+                                  "outside through it.", version=version, port=port),
+                         Sentence("Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and see that this "
+                                  "outlasts a reboot.", version=version, device=device))  # fmt: skip
 
     def _default_route(self, session: NodeRuntime) -> PortFault | None:
         if device := session.requests.route_to(_OUTSIDE).device:
             self._uplinks[self._held] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
-            return PortFault(
-                port, f"The default route over {port} is gone: guests do not reach the outside through this gateway.",
-                "Set it again. The agent puts it back by itself if you enter it as a shared route.",
-            )  # fmt: skip
+            return PortFault(port,
+                             Sentence("The default route over %(port)s is gone: guests do not reach the outside "
+                                      "through this gateway.", port=port),
+                             "Set it again. The agent puts it back by itself if you enter it as a shared route.")
         return None
 
     def _network(self, address: SharedAddress, guests: Samples, session: NodeRuntime) -> PortFault | None:
@@ -189,7 +191,8 @@ class Routing:
                 return None
             if not found.local:
                 does = "sends them to another port" if found.device else "discards them"
-                text = f"Answers to {address.network} do not leave by {address.port}: a route or a routing rule {does}."
+                text = Sentence("Answers to %(network)s do not leave by %(port)s: a route or a routing rule %(does)s.",
+                                network=address.network, port=address.port, does=does)
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in session.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
@@ -205,7 +208,8 @@ class Routing:
             if found.via == route.via.packed:
                 return None
             why = "another route goes before it" if found.device else "the kernel discards its packets"
-            text = f"The shared route to {route.destination} has no effect: {why}."
+            text = Sentence("The shared route to %(destination)s has no effect: %(why)s.",
+                            destination=route.destination, why=why)
             fault = fault or PortFault(self._ports[route.index], text, _how_to_find(target), certain=not found.device)
         return fault
 
@@ -224,7 +228,8 @@ def _samples(network: IPv4Network | IPv6Network) -> Samples:
 
 
 def _how_to_find(address: IPv4Address | IPv6Address) -> str:
-    return f"Find the cause with `ip route get {address}` and `ip rule` on this gateway, and remove it."
+    return Sentence("Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.",
+                    address=address)
 
 
 class Reachability:
@@ -286,27 +291,28 @@ class Reachability:
     def _alarms(self, session: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
             kind = session.enslaved[port]
-            yield Alarm(
-                f"enslaved_{port}", "critical", f"Port {port} is part of a {kind}: its addresses serve nobody.",
-                f"Take it out, or make the {kind} on both gateways and choose that as the port in the settings.",
-            )  # fmt: skip
+            yield Alarm(f"enslaved_{port}", "critical",
+                        Sentence("Port %(port)s is part of a %(kind)s: its addresses serve nobody.",
+                                 port=port, kind=kind),
+                        Sentence("Take it out, or make the %(kind)s on both gateways and choose that as the port in "
+                                 "the settings.", kind=kind))  # fmt: skip
         for port, fault in self._unreachable.items():
             if session.holds():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in session.link_index:
-                yield Alarm(
-                    f"unreachable_{port}", "warning", f"Found while this gateway was active: {fault.text}",
-                    f"{fault.remedy} Then fail over to this gateway: only that shows whether it is mended.",
-                )  # fmt: skip
+                yield Alarm(f"unreachable_{port}", "warning",
+                            Sentence("Found while this gateway was active: %(text)s", text=fault.text),
+                            Sentence("%(remedy)s Then fail over to this gateway: only that shows whether it is mended.",
+                                     remedy=fault.remedy))  # fmt: skip
         for fault in faults:
             if fault.port not in (*self._unreachable, *enslaved):
                 yield Alarm(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
         for port, network in sorted(self._lost_own):
-            yield Alarm(
-                f"own_address_{port}", "warning",
-                f"Port {port} has lost its own address in {network}. Guests are served without it.",
-                "Put it back: this gateway checks the other one with it. If it is meant to be gone, restart the agent.",
-            )  # fmt: skip
+            yield Alarm(f"own_address_{port}", "warning",
+                        Sentence("Port %(port)s has lost its own address in %(network)s. Guests are served without it.",
+                                 port=port, network=network),
+                        "Put it back: this gateway checks the other one with it. If it is meant to be gone, restart "
+                        "the agent.")  # fmt: skip
 
 
 def _mute_ports(session: NodeRuntime, uplink: str) -> Iterator[PortFault]:
@@ -316,7 +322,8 @@ def _mute_ports(session: NodeRuntime, uplink: str) -> Iterator[PortFault]:
         return
     for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
         if report.mute and (port != uplink or any(path.ends.device == port for path in session.udp.values())):
-            yield PortFault(
-                port, f"A shared address on {port} answers ARP, but neither a ping nor port 80 any more.",
-                f"Look at this gateway's firewall. It has to let in pings, or port 80, from {core.plan.peer_name}.",
-            )  # fmt: skip
+            yield PortFault(port,
+                            Sentence("A shared address on %(port)s answers ARP, but neither a ping nor port 80 any "
+                                     "more.", port=port),
+                            Sentence("Look at this gateway's firewall. It has to let in pings, or port 80, from "
+                                     "%(peer)s.", peer=core.plan.peer_name))  # fmt: skip

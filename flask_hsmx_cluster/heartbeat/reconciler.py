@@ -9,6 +9,7 @@ from ipaddress import IPv4Network
 from ..agent.store.background_writer import StoreWriter
 from ..linux.address_lease import AddressLease, Key, SharedAddress
 from ..linux.netlink import KernelAddress, RequestSocket
+from ..sentence import Sentence
 
 #: Interval of comparisons, s. An active gateway gets no notifications of added addresses with a lifetime.
 INTERVAL_S = 30.0
@@ -118,7 +119,8 @@ class Reconciler:
         held = self._requests.addresses()
         if gone := set(strays) - set(held):
             where = "a second time" if active else "of a gateway that is not active"
-            self._record(f"A shared address was in the kernel {where}; it was removed", map(str, gone), now)
+            self._record(Sentence("A shared address was in the kernel %(where)s; it was removed", where=where),
+                         map(str, gone), now)
         return held
 
     def _record(self, text: str, addresses: Iterable[str], now: float) -> None:

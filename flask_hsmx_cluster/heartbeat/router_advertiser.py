@@ -25,6 +25,7 @@ from ..linux.router_advertisement import (
     encode,
     virtual_link_local,
 )
+from ..sentence import Sentence
 from ..settings.model import Settings
 from . import topology
 from .devices import mac_of
@@ -233,14 +234,15 @@ class Advertiser:
             if others:
                 yield Alarm(
                     f"other_router_{name}", "warning",
-                    f"Another router ({', '.join(others[:3])}) advertises itself on {name}: guests may use it instead.",
+                    Sentence("Another router (%(others)s) advertises itself on %(name)s: guests may use it instead.",
+                             others=", ".join(others[:3]), name=name),
                     "Is it a gateway's own radvd or dnsmasq? Stop that. Else find it, or let the switch keep it off.",
                 )  # fmt: skip
             if self._active and port.problem:
-                yield Alarm(
-                    f"advertise_{name}", "warning", f"No router advertisement can be sent on {name}: {port.problem}.",
-                    "Guests keep what they know for half an hour. Check the port.",
-                )  # fmt: skip
+                yield Alarm(f"advertise_{name}", "warning",
+                            Sentence("No router advertisement can be sent on %(name)s: %(problem)s.",
+                                     name=name, problem=port.problem),
+                            "Guests keep what they know for half an hour. Check the port.")  # fmt: skip
 
 
 def _note(port: _Port, router: OtherRouter, now: float) -> None:

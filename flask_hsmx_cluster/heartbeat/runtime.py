@@ -24,6 +24,7 @@ from ..linux.netlink import (
     kernel_link,
 )
 from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
+from ..sentence import Sentence
 from .announcements import Announcer, PortFrames
 from .datagram import Clone, Codec, DropReason, EvictionNotice, Received
 from .reconciler import Reconciler
@@ -239,7 +240,7 @@ class NodeRuntime:
             self.clerk.record(
                 "clone", "critical", "Another machine uses this gateway's identity",
                 (
-                    f"a signed heartbeat with our own node id came in on {name}",
+                    Sentence("a signed heartbeat with our own node id came in on %(name)s", name=name),
                     "was this disk copied? Run `flask cluster leave --force` on the copy and join it anew",
                 ),
             )
@@ -305,7 +306,8 @@ class NodeRuntime:
                 self._announce()
         except NetworkError as error:  # the port has just gone: look at everything again
             self.stale = True
-            self.clerk.record("mend_failed", "warning", f"A shared address could not be mended: {error.message}")
+            self.clerk.record("mend_failed", "warning",
+                              Sentence("A shared address could not be mended: %(why)s", why=error.message))
 
     # Output ---------------------------------------------------------------------------------------------
 
@@ -419,10 +421,9 @@ class NodeRuntime:
         try:
             self.lease.release()
         except NetworkError as error:
-            self.clerk.record(
-                "release_failed", "critical", f"The addresses could not be released: {error.message}",
-                ("the kernel drops them when their lease ends",),
-            )
+            self.clerk.record("release_failed", "critical",
+                              Sentence("The addresses could not be released: %(why)s", why=error.message),
+                              ("the kernel drops them when their lease ends",))
         self._forget_term()
         self.services.go(PASSIVE, self.core.why, self.core.term)
 
@@ -432,16 +433,16 @@ class NodeRuntime:
             asked = self.core.preference.asked
             self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
-            self.clerk.record(
-                "reign_not_remembered", "warning", f"The present reign could not be remembered: {error.strerror}",
-                ("an agent that is started again gives up the addresses first",),
-            )
+            self.clerk.record("reign_not_remembered", "warning",
+                              Sentence("The present reign could not be remembered: %(why)s", why=error.strerror),
+                              ("an agent that is started again gives up the addresses first",))
 
     def _forget_term(self) -> None:
         try:
             self.reigns.forget()
         except OSError as error:
-            self.clerk.record("reign_not_forgotten", "warning", f"A reign could not be forgotten: {error.strerror}")
+            self.clerk.record("reign_not_forgotten", "warning",
+                              Sentence("A reign could not be forgotten: %(why)s", why=error.strerror))
 
     def _renew(self) -> None:
         before = boot_time_s()
@@ -451,7 +452,8 @@ class NodeRuntime:
         except NetworkError as error:
             if error.message != self._renewal_error:  # it is tried again several times a second
                 self._renewal_error = error.message
-                self.clerk.record("renew_failed", "critical", f"The lease could not be renewed: {error.message}")
+                self.clerk.record("renew_failed", "critical",
+                                  Sentence("The lease could not be renewed: %(why)s", why=error.message))
             self._report_refusals()
             return
         self._renewal_error = ""
@@ -475,7 +477,8 @@ class NodeRuntime:
         try:
             self.lease.hold_for(int(lease_s))
         except NetworkError as error:
-            self.clerk.record("renew_failed", "critical", f"The lease could not be extended: {error.message}")
+            self.clerk.record("renew_failed", "critical",
+                              Sentence("The lease could not be extended: %(why)s", why=error.message))
             return
         self.tell(events.Renewed(boot_time_s(), extended=True))
 

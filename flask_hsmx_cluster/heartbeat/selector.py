@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ..errors import AgentUnavailable
+from ..sentence import Sentence
 
 T = TypeVar("T")
 #: Calls from other threads carried out in one turn.
@@ -55,7 +56,9 @@ class Selector:
             if future.done():  # the call itself has raised TimeoutError
                 raise
             future.cancel()  # its caller counts it as failed: it must not be carried out later
-            raise LoopSilent(f"The agent's heartbeat had no time within {timeout_s:g} s.", "Try again.") from None
+            raise LoopSilent(Sentence("The agent's heartbeat had no time within %(seconds)s s.",
+                                      seconds=f"{timeout_s:g}"),
+                             "Try again.") from None
 
     def wake(self) -> None:
         """End the present wait."""

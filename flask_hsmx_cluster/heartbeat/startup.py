@@ -22,6 +22,7 @@ from ..decision.takeover import TERM_BLOCK
 from ..errors import ClusterError
 from ..linux.clock import machine_boot_id
 from ..linux.file_io import LINK, SHARED_MEMORY
+from ..sentence import Sentence
 from .data_freshness import DataFreshness, seconds_ago
 
 log = logging.getLogger(__name__)
@@ -131,7 +132,8 @@ def stock_terms(clerk: StoreWriter, draw: Callable[[int], int] = secrets.randbel
         # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high
         # probability. The core reports that they are not on disk.
         first = before + 1 + draw(UNWRITTEN_TERMS)
-        clerk.record("terms_not_reserved", "critical", f"No terms could be reserved: {error.message}")
+        clerk.record("terms_not_reserved", "critical",
+                     Sentence("No terms could be reserved: %(why)s", why=error.message))
         return first, first - 1
 
 

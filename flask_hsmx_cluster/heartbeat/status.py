@@ -10,6 +10,7 @@ from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from ..sentence import Sentence
 from .datagram import DropReason
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
     if away:
         yield Alarm(
             "restart", "warning",
-            f"{core.plan.peer_name}'s agent is being restarted: it is waited for.",
+            Sentence("%(peer)s's agent is being restarted: it is waited for.", peer=core.plan.peer_name),
             "Nothing needs to be done: if it is not back in time, this gateway takes over."
             if core.role is Role.PASSIVE
             else "Nothing needs to be done. Until it is back, a fail-over is not possible.",
@@ -72,44 +73,41 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
         yield from _arbiter_alarms(core, now)
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
-            yield Alarm(
-                f"conflict_{name}", "critical",
-                f"Another device ({port.conflict_mac.hex(':')}) uses a virtual IP on {name}.",
-                "Find the device with this MAC and give it another address.",
-            )
+            yield Alarm(f"conflict_{name}", "critical",
+                        Sentence("Another device (%(conflict_mac)s) uses a virtual IP on %(name)s.",
+                                 conflict_mac=port.conflict_mac.hex(":"), name=name),
+                        "Find the device with this MAC and give it another address.")
         if not port.carrier and name not in session.missing:
-            yield Alarm(f"carrier_{name}", "critical", f"Port {name} has no cable or carrier.", "Check its cable.")
+            yield Alarm(f"carrier_{name}", "critical", Sentence("Port %(name)s has no cable or carrier.", name=name),
+                        "Check its cable.")
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
             yield Alarm(
                 f"unseen_{name}", "critical",
-                f"The virtual IP is not seen on {name} by the other gateway.",
+                Sentence("The virtual IP is not seen on %(name)s by the other gateway.", name=name),
                 "Check the switch and the VLAN of this gateway's port.",
             )
     for name in session.missing:
-        yield Alarm(
-            f"missing_{name}", "critical",
-            f"This gateway has no port {name}: its networks and IP aliases are not there while this one is active.",
-            "Make the port on this gateway, under the same name as on the other one.",
-        )
+        yield Alarm(f"missing_{name}", "critical",
+                    Sentence("This gateway has no port %(name)s: its networks and IP aliases are not there while this "
+                             "one is active.", name=name),
+                    "Make the port on this gateway, under the same name as on the other one.")
     yield from session.advertiser.alarms(now)
     if refused := session.lease.refused:
         device, address = min(refused)
-        more = f" and {len(refused) - 1} more" if len(refused) > 1 else ""
-        yield Alarm(
-            "refused", "critical",
-            f"This gateway's kernel refuses {address}{more}: {refused[device, address].why}.",
-            "Look on both gateways whether IPv6, for example, is turned off on a port.",
-        )
+        more = Sentence(" and %(count)s more", count=len(refused) - 1) if len(refused) > 1 else ""
+        yield Alarm("refused", "critical",
+                    Sentence("This gateway's kernel refuses %(address)s%(more)s: %(why)s.",
+                             address=address, more=more, why=refused[device, address].why),
+                    "Look on both gateways whether IPv6, for example, is turned off on a port.")
     if stray := session.reconciler.lasting_stray(now):
-        yield Alarm(
-            "stray", "critical",
-            f"Something on this gateway sets the shared address {stray} again and again: both gateways may answer.",
-            "Take the address out of this gateway's own network settings and scripts.",
-        )
+        yield Alarm("stray", "critical",
+                    Sentence("Something on this gateway sets the shared address %(stray)s again and again: both "
+                             "gateways may answer.", stray=stray),
+                    "Take the address out of this gateway's own network settings and scripts.")
     if session.lease.route_problem and core.role is Role.ACTIVE:
-        yield Alarm(
-            "routes", "critical", f"Shared routes: {session.lease.route_problem}.", "Look at their routers' addresses."
-        )
+        yield Alarm("routes", "critical",
+                    Sentence("Shared routes: %(route_problem)s.", route_problem=session.lease.route_problem),
+                    "Look at their routers' addresses.")
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
         yield Alarm(
             "reference", "warning",
@@ -125,7 +123,7 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
         yield Alarm(
             "hold", "critical",
-            f"This gateway {_phase_text(core)}.",
+            Sentence("This gateway %(core)s.", core=_phase_text(core)),
             "Check the cables between the two gateways; nothing needs to be switched by hand.",
         )
 
@@ -133,23 +131,22 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
 def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
     peer, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
-        yield Alarm(
-            "arbiter_differs", "warning",
-            f"The two gateways use the arbiter differently: {ARBITER_WORDS[core.arbiter.use]} here, "
-            f"{ARBITER_WORDS[peer.arbiter]} on {core.plan.peer_name}.",
-            "Set HSMX_CLUSTER_ARBITER on both gateways or on neither, and HSMX_CLUSTER_ARBITER_REQUIRED alike.",
-        )
+        yield Alarm("arbiter_differs", "warning",
+                    Sentence("The two gateways use the arbiter differently: %(arbiter_words)s here, "
+                             "%(other_arbiter_words)s on %(peer)s.", arbiter_words=ARBITER_WORDS[core.arbiter.use],
+                             other_arbiter_words=ARBITER_WORDS[peer.arbiter], peer=core.plan.peer_name),
+                    "Set HSMX_CLUSTER_ARBITER on both gateways or on neither, and HSMX_CLUSTER_ARBITER_REQUIRED alike.")
 
 
 def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = session.core
     down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
-        yield Alarm(
-            "peer", "critical",
-            f"{core.plan.peer_name} is not heard on any path: a fail-over is not possible.",
-            f"Check whether {core.plan.peer_name} is powered on and its agent runs, then its cables.",
-        )
+        yield Alarm("peer", "critical",
+                    Sentence("%(peer)s is not heard on any path: a fail-over is not possible.",
+                             peer=core.plan.peer_name),
+                    Sentence("Check whether %(peer)s is powered on and its agent runs, then its cables.",
+                             peer=core.plan.peer_name))
         return
     most_s = core.plan.timing.path_down_s
     if core.peer_at is None or now - core.peer_at > most_s / 2 or now - core.contact_since <= most_s:
@@ -157,15 +154,15 @@ def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
     for name in down:
         yield Alarm(
             f"path_{name}", "warning",
-            f"No heartbeats over {name}; the other paths work.",
-            f"Check the cable of port {core.paths[name].path.port} on both gateways.",
+            Sentence("No heartbeats over %(name)s; the other paths work.", name=name),
+            Sentence("Check the cable of port %(port)s on both gateways.", port=core.paths[name].path.port),
         )
     for name, path in core.paths.items():
         loss = path.loss_percent(core.plan.timing.interval_s)
         if name not in down and loss > LOSS_ALARM_PERCENT:
             yield Alarm(
                 f"loss_{name}", "warning",
-                f"{loss:.0f} % of the heartbeats over {name} are lost.",
+                Sentence("%(loss)s %% of the heartbeats over %(name)s are lost.", loss=f"{loss:.0f}", name=name),
                 "Check cable and switch port.",
             )
 
@@ -176,33 +173,33 @@ def _data_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
     being_filled = heard and not session.database.follower.get("filled", True)
     if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
-        yield Alarm(
-            "degraded", "critical",
-            f"Writes are confirmed by this gateway only: {core.plan.peer_name} does not have them yet.",
-            f"Nothing, if {core.plan.peer_name} is just coming back: this ends by itself. Else open the "
-            f"cluster settings of {core.plan.peer_name} and look at its data.",
-        )
+        yield Alarm("degraded", "critical",
+                    Sentence("Writes are confirmed by this gateway only: %(peer)s does not have them yet.",
+                             peer=core.plan.peer_name),
+                    Sentence("Nothing, if %(peer)s is just coming back: this ends by itself. Else open the cluster "
+                             "settings of %(peer)s and look at its data.", peer=core.plan.peer_name))
 
 
 def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
     peer = core.plan.peer_name
     since = known.in_step_at[:16].replace("T", " ")
-    older = f"older than {since} UTC" if since else f"older than that of {peer}"
+    older = Sentence("older than %(since)s UTC",
+                     since=since) if since else Sentence("older than that of %(peer)s", peer=peer)
     if core.passive.waits_for_data():
         wait_s = core.plan.timing.stale_wait_s
         yield Alarm(
             "stale_wait", "critical",
-            f"This gateway has started alone and does not serve yet: its data may be {older}.",
+            Sentence("This gateway has started alone and does not serve yet: its data may be %(older)s.", older=older),
             f"Switch {peer} on. "
             + ("Else allow this gateway to serve, in the advanced settings." if wait_s == NEVER else
                "If it stays away, this gateway serves by itself."),
         )  # fmt: skip
     elif core.role is Role.ACTIVE and core.behind:
-        yield Alarm(
-            "stale", "critical",
-            f"This gateway serves, but its data may be {older}: {peer} may have written on.",
-            f"Switch {peer} on: what it alone has is then kept in quarantine, and can be made again here.",
-        )
+        yield Alarm("stale", "critical",
+                    Sentence("This gateway serves, but its data may be %(older)s: %(peer)s may have written on.",
+                             older=older, peer=peer),
+                    Sentence("Switch %(peer)s on: what it alone has is then kept in quarantine, and can be made again "
+                             "here.", peer=peer))
 
 
 def degraded_since(core: Core) -> float | None:
@@ -383,9 +380,10 @@ def _stale(core: Core, known: DataFreshness, now: float) -> dict[str, Any] | Non
 
 def _phase_text(core: Core) -> str:
     if core.passive.waits_for_data():
-        return f"has started alone and waits for {core.plan.peer_name}, whose data may be newer"
+        return Sentence("has started alone and waits for %(peer)s, whose data may be newer", peer=core.plan.peer_name)
     if core.phase is Phase.WAITING and core.arbiter.word is ArbiterReply.DENIED:
-        return f"hears nothing, and does not serve because the arbiter lets {core.plan.peer_name} serve"
+        return Sentence("hears nothing, and does not serve because the arbiter lets %(peer)s serve",
+                        peer=core.plan.peer_name)
     if (
         core.phase is Phase.WAITING
         and core.arbiter.use is ArbiterUse.REQUIRED
@@ -394,7 +392,8 @@ def _phase_text(core: Core) -> str:
         return "hears nothing, and does not serve because the arbiter, which is required, does not answer"
     if core.phase is Phase.HOLDING and core.restart.peer_away():
         left_s = core.restart.peer_until - core.now
-        return f"waits up to {left_s:.0f} s for {core.plan.peer_name}, whose agent is being restarted"
+        return Sentence("waits up to %(seconds)s s for %(peer)s, whose agent is being restarted",
+                        seconds=f"{left_s:.0f}", peer=core.plan.peer_name)
     return PHASE_WORDS[core.phase]
 
 

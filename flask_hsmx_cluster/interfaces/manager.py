@@ -30,6 +30,7 @@ from ..linux import file_io
 from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
 from ..linux.ports import Port, read_ports, write_sysctl
 from ..linux.virtual_mac import is_virtual
+from ..sentence import Sentence
 from ..settings.addressing import address_fault, own_addresses
 from ..settings.model import Settings
 from ..settings.values import Interface
@@ -93,7 +94,8 @@ class KernelAddressSetter:
         try:
             return self._ports()[name]
         except KeyError:
-            raise NetworkError(f"There is no port {name} on this gateway.", "Plug it in, or make it.") from None
+            raise NetworkError(Sentence("There is no port %(name)s on this gateway.", name=name),
+                               "Plug it in, or make it.") from None
 
     @staticmethod
     def _ports() -> dict[str, Port]:
@@ -287,7 +289,8 @@ class InterfaceManager:
                 [f"{address} on {port} was missing" for port, address in missing]
                 + [f"{address} on {port} had come back" for port, address in replaced])
         if absent := sorted(statement.ports.keys() - present.keys()):
-            return self._report_failure(f"There is no port {', '.join(absent)} on this gateway.")
+            return self._report_failure(Sentence("There is no port %(absent)s on this gateway.",
+                                                 absent=", ".join(absent)))
         self._trouble = ""
         return "set again" if missing or replaced else "in place"
 
@@ -332,25 +335,23 @@ def check_new(
                 where = f"interfaces.{interface.port}.{node}"
                 owner, port = held.get(ip, (node, interface.port))
                 if owner != node and owner not in ports:
-                    yield Finding(
-                        "address_in_use",
-                        f"{names[owner]}, which does not answer, may still have {ip} on {port}.",
-                        "Wait until it answers, and has another address.", where,
-                    )
+                    yield Finding("address_in_use",
+                                  Sentence("%(names)s, which does not answer, may still have %(ip)s on %(port)s.",
+                                           names=names[owner], ip=ip, port=port),
+                                  "Wait until it answers, and has another address.", where)
                 elif owner != node:
-                    yield Finding(
-                        "address_in_use", f"{names.get(owner, 'The other gateway')} still has {ip} on {port}.",
-                        "Give that gateway another address first, save, and then enter this one.", where,
-                    )
+                    yield Finding("address_in_use",
+                                  Sentence("%(names)s still has %(ip)s on %(port)s.",
+                                           names=names.get(owner, "The other gateway"), ip=ip, port=port),
+                                  "Give that gateway another address first, save, and then enter this one.", where)
                 elif ip not in held and left > 0:
                     left -= 1
                     strangers = [mac for mac in _asked(probe, interface.port, ip) if mac not in macs]
                     if strangers:
-                        yield Finding(
-                            "address_in_use",
-                            f"Another machine ({', '.join(strangers[:3])}) answers for {ip} on {interface.port}.",
-                            "Choose a free address, or take it away from that machine.", where,
-                        )
+                        yield Finding("address_in_use",
+                                      Sentence("Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
+                                               strangers=", ".join(strangers[:3]), ip=ip, port=interface.port),
+                                      "Choose a free address, or take it away from that machine.", where)
 
 
 def _asked(probe: Probe, port: str, address: str) -> list[str]:

@@ -22,6 +22,7 @@ from ..heartbeat import topology
 from ..linux.clock import boot_time_s
 from ..linux.netlink import RequestSocket
 from ..linux.ports import forwards, read_ports
+from ..sentence import Sentence
 from ..settings.model import Settings
 
 #: Bytes read of a file, files looked at in a directory, processes looked at.
@@ -288,41 +289,33 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
     for manager in managers:
         if manager.removes:
             what = "addresses and routes" if routes and manager.removes_routes else "addresses"
-            yield Finding(
-                "port_managed",
-                f"{manager.name} manages {_few(manager.removes)} and takes away {what} that it has not set.",
-                _REMEDIES.get(manager.name, _DOCS),
-                "virtual_ips.0.port",
-                blocking=False,
-            )
+            yield Finding("port_managed",
+                          Sentence("%(name)s manages %(removes)s and takes away %(what)s that it has not set.",
+                                   name=manager.name, removes=_few(manager.removes), what=what),
+                          _REMEDIES.get(manager.name, _DOCS), "virtual_ips.0.port", blocking=False)
         if manager.needs_carrier:
-            yield Finding(
-                "link_needs_carrier",
-                f"{manager.name} waits for a carrier on {_few(manager.needs_carrier)}: if this gateway boots while "
-                "the other one is off, that takes minutes.",
-                _CARRIER_REMEDIES.get(manager.name, _DOCS),
-                blocking=False,
-            )
+            yield Finding("link_needs_carrier",
+                          Sentence("%(name)s waits for a carrier on %(needs_carrier)s: if this gateway boots while "
+                                   "the other one is off, that takes minutes.",
+                                   name=manager.name, needs_carrier=_few(manager.needs_carrier)),
+                          _CARRIER_REMEDIES.get(manager.name, _DOCS), blocking=False)
         if manager.lists:
-            yield Finding(
-                "address_listed",
-                f"The files of {manager.name} list {_few(manager.lists)}: both gateways would have it after a boot.",
-                f"Remove it there, on both gateways: the cluster sets it where it belongs. {_DOCS}",
-                "virtual_ips.0.address",
-                blocking=False,
-            )
+            yield Finding("address_listed",
+                          Sentence("The files of %(name)s list %(lists)s: both gateways would have it after a boot.",
+                                   name=manager.name, lists=_few(manager.lists)),
+                          Sentence("Remove it there, on both gateways: the cluster sets it where it belongs. %(docs)s",
+                                   docs=_DOCS),
+                          "virtual_ips.0.address", blocking=False)
 
 
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
     """Would this gateway forward what guests send it because of its router advertisements?"""
     for name in topology.advertised_of(settings):
         if forwards(name, 6) is False:
-            yield Finding(
-                "not_forwarding",
-                f"{name} does not forward IPv6: guests there are told that this gateway is no router.",
-                "Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway.",
-                blocking=False,
-            )
+            yield Finding("not_forwarding",
+                          Sentence("%(name)s does not forward IPv6: guests there are told that this gateway is no "
+                                   "router.", name=name),
+                          "Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway.", blocking=False)
 
 
 class ManagersWatch:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings.addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Placed, Port, address_fault, own_addresses
 from ..settings.model import Settings
 from ..settings.values import Address, Interface
@@ -65,12 +66,13 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
         for node, end in link.ends.items()
     }
     if len(settings.interfaces) > MAX_INTERFACES:
-        text = f"There are more than {MAX_INTERFACES} network interfaces."
+        text = Sentence("There are more than %(limit)s network interfaces.", limit=MAX_INTERFACES)
         yield Finding("count", text, "Remove some.", "interfaces")
     counts = Counter(entry.port for entry in settings.interfaces)
     for entry in settings.interfaces:
         if counts[entry.port] > 1:
-            yield Finding("duplicate", f"{entry.port} is entered twice.", "Remove one.", f"interfaces.{entry.port}.")
+            yield Finding("duplicate", Sentence("%(port)s is entered twice.", port=entry.port), "Remove one.",
+                          f"interfaces.{entry.port}.")
         for node in entry.addresses:
             where, name = _field(entry.port, node), names.get(node, "The gateway")
             if node not in names:
@@ -78,15 +80,15 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
             elif not PORT_NAME.fullmatch(entry.port):
                 yield Finding("port_missing", "This is no name of a network port.", "Choose a port.", where)
             elif (node, entry.port) in cables:
-                yield Finding(
-                    "on_cable",
-                    f"{entry.port} is the {cables[node, entry.port]} port of {name}.",
-                    "Change its address in that gateway's Network settings, and under Between the gateways.", where,
-                )
+                yield Finding("on_cable",
+                              Sentence("%(port)s is the %(cables)s port of %(name)s.",
+                                       port=entry.port, cables=cables[node, entry.port], name=name),
+                              "Change its address in that gateway's Network settings, and under Between the gateways.",
+                              where)
             elif node in known and entry.port not in known[node]:
                 yield Finding(
                     "port_missing",
-                    f"{name} has no network port {entry.port}.",
+                    Sentence("%(name)s has no network port %(port)s.", name=name, port=entry.port),
                     "Port names must be the same on both gateways. Make the port there, or leave the field empty.",
                     where,
                 )
@@ -120,20 +122,21 @@ def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
     for entry, node, address, where in _entries(settings):
         ip = address.ip
         if ip in shared:
-            yield Finding(
-                "is_shared", f"{ip} is {shared[ip]}: it moves, and is no gateway's own.",
-                "Enter an address that only this gateway has.", where,
-            )
+            yield Finding("is_shared",
+                          Sentence("%(ip)s is %(shared)s: it moves, and is no gateway's own.",
+                                   ip=ip, shared=shared[ip]),
+                          "Enter an address that only this gateway has.", where)
         elif ip in taken:
-            yield Finding("duplicate", f"{ip} is in use: {taken[ip]}.", "Enter another address.", where)
+            yield Finding("duplicate", Sentence("%(ip)s is in use: %(taken)s.", ip=ip, taken=taken[ip]),
+                          "Enter another address.", where)
         elif elsewhere := [place for place in places[ip] if place != (node, entry.port)]:
             other, there = elsewhere[0]
-            yield Finding(
-                "duplicate", f"{ip} is in use: {names.get(other, 'the gateway')} has it on {there}.",
-                "Enter another address.", where,
-            )
+            yield Finding("duplicate",
+                          Sentence("%(ip)s is in use: %(names)s has it on %(there)s.",
+                                   ip=ip, names=names.get(other, "the gateway"), there=there),
+                          "Enter another address.", where)
         elif len(places[ip]) > 1:
-            yield Finding("duplicate", f"{ip} is entered twice.", "Remove one of the two.", where)
+            yield Finding("duplicate", Sentence("%(ip)s is entered twice.", ip=ip), "Remove one of the two.", where)
 
 
 def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
@@ -149,13 +152,11 @@ def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
             for address in by_node.get(node, []):
                 beside = [other for other in others if other.version == address.version]
                 if beside and address.network not in [other.network for other in beside]:
-                    yield Finding(
-                        "apart",
-                        f"{address} and the other gateway's {beside[0]} on {entry.port} are in different networks.",
-                        "Correct one of the two, or tick that they need not be in the same one.",
-                        _field(entry.port, node),
-                        blocking=len(entry.addresses) == len(names),
-                    )
+                    yield Finding("apart",
+                                  Sentence("%(address)s and the other gateway's %(beside)s on %(port)s are in "
+                                           "different networks.", address=address, beside=beside[0], port=entry.port),
+                                  "Correct one of the two, or tick that they need not be in the same one.",
+                                  _field(entry.port, node), blocking=len(entry.addresses) == len(names))
 
 
 def _addresses_of(entry: NetworkInterface, node: str, known: Known) -> list[Interface]:
@@ -175,12 +176,11 @@ def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
             continue
         for port, other, whose in beside[node].overlapping(entry.port, address):
             if other.ip != address.ip:
-                yield Finding(
-                    "subnet_overlap",
-                    f"{address} on {entry.port} lies in the network {other.network}, {whose}, on {port}: packets "
-                    "would take the wrong port.",
-                    "Use networks that do not overlap.", where,
-                )
+                yield Finding("subnet_overlap",
+                              Sentence("%(address)s on %(port)s lies in the network %(network)s, %(whose)s, on "
+                                       "%(other_port)s: packets would take the wrong port.", address=address,
+                                       port=entry.port, network=other.network, whose=whose, other_port=port),
+                              "Use networks that do not overlap.", where)
                 break
 
 

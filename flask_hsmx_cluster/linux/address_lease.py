@@ -19,6 +19,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from pathlib import Path
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 from ..settings.values import Interface
 from .netlink import (
     NLM_F_CREATE,
@@ -221,10 +222,9 @@ class AddressLease:
             if number not in (0, errno.ENODEV):  # a missing port is reported separately
                 self.refused[key] = KernelRefusal(os.strerror(number), before.times + 1 if before else 1)
         if refusals and all(refusals.values()):
-            raise NetworkError(
-                f"The kernel refused every address: {os.strerror(max(refusals.values()))}",
-                "Check that the agent has CAP_NET_ADMIN and that the ports exist.",
-            )
+            raise NetworkError(Sentence("The kernel refused every address: %(refusals)s",
+                                        refusals=os.strerror(max(refusals.values()))),
+                               "Check that the agent has CAP_NET_ADMIN and that the ports exist.")
         try:  # a rejected route must not fail the addresses
             refused = self._requests.transact(self._routes, _NO_ROUTE)
             self.route_problem = f"{refused} of {len(self._routes)} have no way to their router" if refused else ""

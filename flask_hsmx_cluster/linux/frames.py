@@ -20,6 +20,7 @@ from ipaddress import ip_address
 from .. import logs
 from .. import worker as worker_module
 from ..errors import NetworkError
+from ..sentence import Sentence
 
 #: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
 #: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
@@ -66,7 +67,7 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
     except OSError as error:
         built = str(error)
     if isinstance(built, str):
-        raise NetworkError(f"scapy could not build the announcements: {built}")
+        raise NetworkError(Sentence("scapy could not build the announcements: %(built)s", built=built))
     return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
 
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 from .bpf import attach_filter
 
 _PYROUTE2 = "pyroute2"
@@ -170,7 +171,7 @@ class RequestSocket:
         refusals = self.attempt(batch)
         if failed := set(refusals.values()) - tolerate:
             raise NetworkError(
-                f"The kernel refused an address: {os.strerror(failed.pop())}",
+                Sentence("The kernel refused an address: %(pop)s", pop=os.strerror(failed.pop())),
                 "Check that the agent has CAP_NET_ADMIN and that the port exists.",
             )
         return len(refusals)
@@ -189,7 +190,8 @@ class RequestSocket:
                 for place, number in self._errors_of(batch[at : at + _CHUNK]).items()
             }
         except OSError as error:
-            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
+                                        error=error)) from error
 
     def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
         if self._sequence > 0x7FFFFFFF - len(chunk):
@@ -236,7 +238,8 @@ class RequestSocket:
                         raise NetworkError("The kernel refused to list its ports or addresses.")
                     yield data, offset
         except OSError as error:
-            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
+                                        error=error)) from error
 
     def links(self) -> list[Any]:
         """Return all ports (pyroute2 ``ifinfmsg``)."""
@@ -268,7 +271,8 @@ class RequestSocket:
                     if sequence == self._sequence:
                         return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
         except OSError as error:
-            raise NetworkError(f"The kernel did not answer a netlink request: {error}") from error
+            raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
+                                        error=error)) from error
 
     def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
         for data, offset in self._dumped(message, kind):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError
+from ..sentence import Sentence
 
 #: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
 _TIMEOUT_S = 5.0
@@ -37,14 +38,16 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
                               timeout=timeout_s)
     except FileNotFoundError:
         name = Path(argv[0]).name
-        raise ToolFailed(f"{name} is not installed.", f"Install it (Debian: {_PACKAGES.get(name, name)}).") from None
+        raise ToolFailed(Sentence("%(name)s is not installed.", name=name),
+                         Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name))) from None
     except subprocess.TimeoutExpired:
-        raise ToolFailed(f"{argv[0]} did not end within {timeout_s:g} s.") from None
+        raise ToolFailed(Sentence("%(argv)s did not end within %(seconds)s s.",
+                                  argv=argv[0], seconds=f"{timeout_s:g}")) from None
     except OSError as error:
-        raise ToolFailed(f"{argv[0]} cannot be run: {error.strerror}.") from None
+        raise ToolFailed(Sentence("%(argv)s cannot be run: %(why)s.", argv=argv[0], why=error.strerror)) from None
     if done.returncode:
         why = (done.stderr.strip() or done.stdout.strip() or f"it ended with {done.returncode}").splitlines()[0]
-        raise ToolFailed(f"{argv[0]}: {why[:200]}")
+        raise ToolFailed(Sentence("%(argv)s: %(why)s", argv=argv[0], why=why[:200]))
     return done.stdout
 
 
@@ -96,7 +99,8 @@ def checked_address(text: object) -> Address:
             raise ValueError
         return ip_address(text)
     except ValueError:
-        raise ToolFailed(f"{text!r:.60} is not an IP address.", "Correct the cluster's settings.") from None
+        raise ToolFailed(Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
+                         "Correct the cluster's settings.") from None
 
 
 def checked_port(name: object) -> str:
@@ -106,7 +110,7 @@ def checked_port(name: object) -> str:
     """
     if not isinstance(name, str) or not _PORT.fullmatch(name):
         raise ToolFailed(
-            f"{name!r:.60} cannot be used here as the name of a network port.",
+            Sentence("%(name)s cannot be used here as the name of a network port.", name=f"{name!r:.60}"),
             "Rename the port: letters, digits, dots, hyphens and underscores.",
         )
     return name

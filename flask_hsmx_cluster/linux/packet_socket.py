@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 from .bpf import attach_filter
 
 #: IEEE 802 local experimental EtherType 1.
@@ -86,7 +87,8 @@ class FrameSender:
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         except OSError as error:
-            raise NetworkError(f"No packet socket: {error.strerror}", "The agent needs CAP_NET_RAW.") from error
+            raise NetworkError(Sentence("No packet socket: %(why)s", why=error.strerror),
+                               "The agent needs CAP_NET_RAW.") from error
 
     def close(self) -> None:
         self._socket.close()
@@ -125,7 +127,7 @@ class PortSocket:
                 raise
         except OSError as error:
             raise NetworkError(
-                f"Port {port} cannot be opened for ARP: {error.strerror}",
+                Sentence("Port %(port)s cannot be opened for ARP: %(why)s", port=port, why=error.strerror),
                 "The agent needs CAP_NET_RAW; the port must exist.",
             ) from error
 

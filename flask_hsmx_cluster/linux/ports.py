@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 from .netlink import RequestSocket, carrier_of
 
 Interface = IPv4Interface | IPv6Interface
@@ -133,10 +134,9 @@ def write_sysctl(path: Path, value: str) -> None:
         if whole.read_text().strip() != value:
             whole.write_text(value)
     except OSError as error:
-        raise NetworkError(
-            f"The kernel setting {path} cannot be set to {value}: {error.strerror}",
-            "The agent needs CAP_NET_ADMIN; the port must exist.",
-        ) from error
+        raise NetworkError(Sentence("The kernel setting %(path)s cannot be set to %(value)s: %(why)s",
+                                    path=path, value=value, why=error.strerror),
+                           "The agent needs CAP_NET_ADMIN; the port must exist.") from error
 
 
 def forwards(name: str, version: int) -> bool | None:

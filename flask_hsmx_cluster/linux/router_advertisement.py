@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 
 #: Three times the longest advertisement interval (RFC 4861).
 ROUTER_LIFETIME_S = 1800
@@ -119,7 +120,8 @@ class AdvertisingSocket:
                 socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6
             )
         except OSError as error:
-            raise NetworkError(f"No ICMPv6 socket: {error.strerror}", "The agent needs CAP_NET_RAW.") from error
+            raise NetworkError(Sentence("No ICMPv6 socket: %(why)s", why=error.strerror),
+                               "The agent needs CAP_NET_RAW.") from error
         self._socket.setsockopt(socket.IPPROTO_ICMPV6, _ICMP6_FILTER, _ONLY_ROUTERS)
         for option, value in (
             (socket.IPV6_RECVPKTINFO, 1), (socket.IPV6_RECVHOPLIMIT, 1), (socket.IPV6_MULTICAST_HOPS, 255),

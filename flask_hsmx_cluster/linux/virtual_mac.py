@@ -11,6 +11,7 @@ import hashlib
 from pathlib import Path
 
 from ..errors import NetworkError
+from ..sentence import Sentence
 from .netlink import NLM_F_CREATE, NLM_F_EXCL, RTM_DELLINK, RTM_NEWLINK, LinkMessage, RequestSocket, encode
 from .ports import Port, prepare_port, read_ports, write_sysctl
 
@@ -67,9 +68,8 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
         requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
         found = _find(requests, name)
     if found is None:
-        raise NetworkError(
-            f"The kernel did not make the virtual MAC's device on {parent.name}.", "Does this kernel have macvlan?"
-        )
+        raise NetworkError(Sentence("The kernel did not make the virtual MAC's device on %(name)s.", name=parent.name),
+                           "Does this kernel have macvlan?")
     prepare_port(name)
     # Replies leave through the parent port, so strict reverse-path filtering would drop incoming packets.
     write_sysctl(Path("ipv4/conf") / name / "rp_filter", "2")
@@ -85,7 +85,7 @@ def remove_device(requests: RequestSocket, device: Port) -> None:
     :raises NetworkError: the kernel refused, or the device is not ours.
     """
     if not is_virtual(device):
-        raise NetworkError(f"{device.name} is no virtual MAC's device.")
+        raise NetworkError(Sentence("%(name)s is no virtual MAC's device.", name=device.name))
     message = LinkMessage()
     message["index"] = device.index
     requests.transact([encode(message, RTM_DELLINK, 0)], frozenset({errno.ENODEV}))

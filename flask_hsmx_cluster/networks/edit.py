@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..notify import config as notify_config
 from ..pppoe import config as pppoe_config
+from ..sentence import Sentence
 from ..settings import fields, parsing
 from ..settings.addressing import PORT_NAME
 from ..settings.values import Json
@@ -210,7 +211,9 @@ def _after(words: str, text: str) -> str:
 
 
 def _missing(name: str, why: str = "") -> RequestRefused:
-    return RequestRefused(f"{_('There is no network, alias or route %(name)s.', name=name[:60])} {why}".strip(),
+    return RequestRefused(Sentence("%(value)s %(why)s",
+                                   value=_("There is no network, alias or route %(name)s.", name=name[:60]),
+                                   why=why).strip(),
                           _("Look at the list again."))
 
 

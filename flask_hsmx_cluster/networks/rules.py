@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_interface
 
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings.addressing import ADDRESS_REMEDY, PORT_NAME, Placed, Port, address_fault, own_addresses
 from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
 from ..settings.values import Address, Interface
@@ -70,7 +71,7 @@ def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
             yield finding
     for key, count in counts.items():
         if count > MAX_REPORTED:
-            more = f"There are {count - MAX_REPORTED} more of this kind."
+            more = Sentence("There are %(count)s more of this kind.", count=count - MAX_REPORTED)
             yield Finding(key, more, "Mend the first ones, and look again.", "aliases")
 
 
@@ -80,18 +81,16 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
         ("routes", MAX_ROUTES, "routes"),
     ):
         if len(getattr(settings, key)) > most:
-            yield Finding("count", f"There are more than {most} {words}.", "Remove some.", key)
+            yield Finding("count", Sentence("There are more than %(most)s %(words)s.", most=most, words=words),
+                          "Remove some.", key)
     if sum(alias.address.version == 6 for alias in settings.aliases) > MAX_ALIASES6:
-        yield Finding(
-            "count",
-            f"There are more than {MAX_ALIASES6} IPv6 aliases: Linux renews many of them too slowly.",
-            "Remove some, or route a prefix to the virtual IP.",
-            "aliases",
-        )
+        yield Finding("count",
+                      Sentence("There are more than %(limit)s IPv6 aliases: Linux renews many of them too slowly.",
+                               limit=MAX_ALIASES6),
+                      "Remove some, or route a prefix to the virtual IP.", "aliases")
     if len(json.dumps(to_dict(settings))) > MAX_SIZE:
-        yield Finding(
-            "too_large", f"The settings are longer than {MAX_SIZE // 1024} KB.", "Shorten the notes.", "aliases"
-        )
+        yield Finding("too_large", Sentence("The settings are longer than %(limit)s KB.", limit=MAX_SIZE // 1024),
+                      "Shorten the notes.", "aliases")
 
 
 def _check_entries(settings: Settings) -> Iterator[Finding]:
@@ -99,18 +98,17 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
         if fault := address_fault(entry.address):
             yield Finding("address", f"{entry.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
-            yield Finding(
-                "port_missing", f"{entry.address} is on no network port.", "Choose a port.", f"{where}.port"
-            )
+            yield Finding("port_missing", Sentence("%(address)s is on no network port.", address=entry.address),
+                          "Choose a port.", f"{where}.port")
         words = entry.name if isinstance(entry, Network) else entry.note
         if len(words) > MAX_WORDS or not words.isprintable():
-            yield Finding(
-                "words", f"The text beside {entry.address} is longer than {MAX_WORDS} characters, or has signs in it "
-                "that cannot be printed.", "Shorten it.", f"{where}.{'name' if isinstance(entry, Network) else 'note'}",
-            )
+            yield Finding("words",
+                          Sentence("The text beside %(address)s is longer than %(limit)s characters, or has signs in "
+                                   "it that cannot be printed.", address=entry.address, limit=MAX_WORDS),
+                          "Shorten it.", f"{where}.{'name' if isinstance(entry, Network) else 'note'}")
         if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST[entry.address.version]:
             yield Finding(
-                "network_size", f"{entry.address} is one address, no network.",
+                "network_size", Sentence("%(address)s is one address, no network.", address=entry.address),
                 "Enter the network's prefix length, or make it an IP alias.", f"{where}.address",
             )
 
@@ -127,20 +125,18 @@ def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) ->
     for port, (where, entry) in first.items():
         lacking = [names.get(node, "The other gateway") for node, ports in known.items() if port not in ports]
         if lacking:
-            yield Finding(
-                "port_missing",
-                f"{' and '.join(lacking)} {'have' if len(lacking) > 1 else 'has'} no network port {port}: "
-                f"{entry.address} would not be there while {' or '.join(lacking)} is active.",
-                "Port names must be the same on both gateways. Make the port there, or choose another one.",
-                f"{where}.port",
-                blocking=len(lacking) == len(settings.nodes),
-            )
+            yield Finding("port_missing",
+                          Sentence("%(lacking)s %(value)s no network port %(port)s: %(address)s would not be there "
+                                   "while %(join)s is active.", lacking=" and ".join(lacking),
+                                   value="have" if len(lacking) > 1 else "has", port=port, address=entry.address,
+                                   join=" or ".join(lacking)),
+                          "Port names must be the same on both gateways. Make the port there, or choose another one.",
+                          f"{where}.port", blocking=len(lacking) == len(settings.nodes))
         if port in cables:
-            yield Finding(
-                "on_cable",
-                f"{entry.address} is on {port}, the cable between the two gateways: no client is there.",
-                "Choose the port of a network with clients.", f"{where}.port", blocking=False,
-            )
+            yield Finding("on_cable",
+                          Sentence("%(address)s is on %(port)s, the cable between the two gateways: no client is "
+                                   "there.", address=entry.address, port=port),
+                          "Choose the port of a network with clients.", f"{where}.port", blocking=False)
 
 
 def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -152,13 +148,13 @@ def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]
     for where, entry in entries(settings):
         address = entry.address.ip
         if address in seen:
-            yield Finding(
-                "duplicate", f"{address} is entered twice: it is {seen[address]} already.", "Remove one of the two.",
-                f"{where}.address",
-            )
+            yield Finding("duplicate",
+                          Sentence("%(address)s is entered twice: it is %(seen)s already.",
+                                   address=address, seen=seen[address]),
+                          "Remove one of the two.", f"{where}.address")
         elif address in own:
             yield Finding(
-                "is_own", f"{address} is one gateway's own address.",
+                "is_own", Sentence("%(address)s is one gateway's own address.", address=address),
                 "Choose an address that no machine has, or take it out of that gateway's network settings.",
                 f"{where}.address",
             )
@@ -183,12 +179,11 @@ def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]])
             continue
         seen.add(place)
         for port, network, whose in placed.overlapping(entry.port, entry.address):
-            yield Finding(
-                "subnet_overlap",
-                f"{entry.address} on {entry.port} lies in the network {network.network}, {whose}, on {port}: packets "
-                "would take the wrong port.",
-                _NO_OVERLAP, f"{where}.address",
-            )
+            yield Finding("subnet_overlap",
+                          Sentence("%(address)s on %(port)s lies in the network %(network)s, %(whose)s, on "
+                                   "%(other_port)s: packets would take the wrong port.", address=entry.address,
+                                   port=entry.port, network=network.network, whose=whose, other_port=port),
+                          _NO_OVERLAP, f"{where}.address")
             break
         if isinstance(entry, Network) and place not in others:
             placed.add(*place, "a subscriber network")
@@ -204,30 +199,31 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
     for at, network in enumerate(settings.networks):
         where = f"networks.{at}"
         if network.advertise and network.address.version == 4:
-            yield Finding(
-                "advertise", f"{network.address} is an IPv4 network: routers are advertised in IPv6 networks only.",
-                "Switch router advertisements off for it.", f"{where}.advertise",
-            )
+            yield Finding("advertise",
+                          Sentence("%(address)s is an IPv4 network: routers are advertised in IPv6 networks only.",
+                                   address=network.address),
+                          "Switch router advertisements off for it.", f"{where}.advertise")
         elif network.autonomous and network.address.network.prefixlen != 64:
-            yield Finding(
-                "advertise", f"{network.address} is no /64: guests make addresses of their own in a /64 only.",
-                "Give it the prefix length 64, or let DHCPv6 give the addresses.", f"{where}.advertise",
-            )
+            yield Finding("advertise",
+                          Sentence("%(address)s is no /64: guests make addresses of their own in a /64 only.",
+                                   address=network.address),
+                          "Give it the prefix length 64, or let DHCPv6 give the addresses.", f"{where}.advertise")
         if network.dns is not None and not network.advertise:
-            yield Finding(
-                "dns", f"Nothing tells guests in {network.address} of the DNS server {network.dns}.",
-                "Switch router advertisements on, or leave it out.", f"{where}.dns",
-            )
+            yield Finding("dns",
+                          Sentence("Nothing tells guests in %(address)s of the DNS server %(dns)s.",
+                                   address=network.address, dns=network.dns),
+                          "Switch router advertisements on, or leave it out.", f"{where}.dns")
         elif network.dns is not None and (
             fault := address_fault(ip_interface(network.dns)) if network.dns.version == 6 else "is no IPv6 address"
         ):
-            yield Finding("dns", f"The DNS server {network.dns} {fault}.", "Enter its IPv6 address.", f"{where}.dns")
+            yield Finding("dns", Sentence("The DNS server %(dns)s %(fault)s.", dns=network.dns, fault=fault),
+                          "Enter its IPv6 address.", f"{where}.dns")
         advertised[network.port] += bool(network.advertise)
         if network.advertise and advertised[network.port] == MAX_ADVERTISED + 1:
-            yield Finding(
-                "count", f"More than {MAX_ADVERTISED} networks on {network.port} are advertised.",
-                "Switch router advertisements off for some.", f"{where}.advertise",
-            )
+            yield Finding("count",
+                          Sentence("More than %(limit)s networks on %(port)s are advertised.",
+                                   limit=MAX_ADVERTISED, port=network.port),
+                          "Switch router advertisements off for some.", f"{where}.advertise")
 
 
 def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
@@ -250,31 +246,29 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
         if route.port is not None and not PORT_NAME.fullmatch(route.port):
             yield Finding("port_missing", "No network port is chosen.", "Choose one.", f"{where}.port")
         if target.is_multicast or target.is_loopback or target.is_link_local:
-            yield Finding(
-                "destination", f"There is no route to {target}.", "Enter a network elsewhere.", f"{where}.destination"
-            )
+            yield Finding("destination", Sentence("There is no route to %(target)s.", target=target),
+                          "Enter a network elsewhere.", f"{where}.destination")
         elif any(target.network_address in link and target.prefixlen >= link.prefixlen for link in links):
-            yield Finding(
-                "destination",
-                f"{target} is in the network of a link between the two gateways: with this route they would lose each "
-                "other there.",
-                "Remove the route, or enter a network elsewhere. The gateways need no route to each other.",
-                f"{where}.destination",
-            )
+            yield Finding("destination",
+                          Sentence("%(target)s is in the network of a link between the two gateways: with this route "
+                                   "they would lose each other there.", target=target),
+                          "Remove the route, or enter a network elsewhere. The gateways need no route to each other.",
+                          f"{where}.destination")
         elif target in seen:
-            yield Finding("duplicate", f"There are two routes to {target}.", "Remove one.", f"{where}.destination")
+            yield Finding("duplicate", Sentence("There are two routes to %(target)s.", target=target), "Remove one.",
+                          f"{where}.destination")
         seen.add(target)
         if route.via.version != target.version:
-            yield Finding(
-                "via", f"{route.via} is no router for {target}.", "Use one of the two families.", f"{where}.via"
-            )
+            yield Finding("via", Sentence("%(via)s is no router for %(target)s.", via=route.via, target=target),
+                          "Use one of the two families.", f"{where}.via")
         elif (found := router_of(settings, route)) is not None:
             if fault := address_fault(ip_interface(f"{route.via}/{found[1].network.prefixlen}")):
-                yield Finding("via", f"The router {route.via} {fault}.", "Enter the router's address.", f"{where}.via")
+                yield Finding("via", Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),
+                              "Enter the router's address.", f"{where}.via")
         else:
-            yield Finding(
-                "via",
-                f"The router {route.via} is in none of the shared networks{f' on {route.port}' if route.port else ''}.",
-                "Add its network first. A route through a gateway's own network belongs in its network settings.",
-                f"{where}.via",
-            )
+            yield Finding("via",
+                          Sentence("The router %(via)s is in none of the shared networks%(value)s.",
+                                   via=route.via, value=f" on {route.port}" if route.port else ""),
+                          "Add its network first. A route through a gateway's own network belongs in its network "
+                          "settings.",
+                          f"{where}.via")

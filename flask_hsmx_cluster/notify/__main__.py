@@ -15,6 +15,7 @@ from typing import Any
 
 from .. import logs
 from ..errors import ClusterError
+from ..sentence import Sentence
 from . import mail, syslog, webhook
 from .config import Target
 from .delivery import ALL_S, DeliveryFailed, PartlyDelivered
@@ -51,7 +52,8 @@ def main() -> None:
 
 
 def _on_timeout(within_s: int, *_: object) -> None:
-    raise DeliveryFailed(f"The server kept us waiting for more than {within_s} s.", "See its log for what is slow.")
+    raise DeliveryFailed(Sentence("The server kept us waiting for more than %(seconds)s s.", seconds=within_s),
+                         "See its log for what is slow.")
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError
 from ..http_tls import OLD_VERSION, why_failed
+from ..sentence import Sentence
 
 
 class _Connection(Protocol):
@@ -55,25 +56,31 @@ class PartlyDelivered(ClusterError):
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
     """Translate a network or TLS error into a message with a remedy."""
-    where = f"{host} port {port}" if port else host
+    where = Sentence("%(host)s port %(port)s", host=host, port=port) if port else host
     if isinstance(error, socket.gaierror):
-        return DeliveryFailed(f"There is no address for the name {host}.", "Check the name, and this gateway's DNS.")
+        return DeliveryFailed(Sentence("There is no address for the name %(host)s.", host=host),
+                              "Check the name, and this gateway's DNS.")
     if isinstance(error, ssl.SSLCertVerificationError):
-        return DeliveryFailed(f"The certificate of {host} is not trusted: {error.verify_message}.",
+        return DeliveryFailed(Sentence("The certificate of %(host)s is not trusted: %(verify_message)s.",
+                                       host=host, verify_message=error.verify_message),
                               "Enter its fingerprint if it is the right server.")  # fmt: skip
     if isinstance(error, ssl.SSLError):
         old = getattr(error, "reason", None) in OLD_VERSION
         remedy = "Turn on TLS 1.2 or later there." if old else "Is it the right port, and the right protection?"
-        return DeliveryFailed(f"{where} {why_failed(error)}.", remedy)
+        return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=why_failed(error)), remedy)
     if isinstance(error, TimeoutError):
-        return DeliveryFailed(f"{where} does not answer in time.", "Is it reachable from this gateway?")
+        return DeliveryFailed(Sentence("%(where)s does not answer in time.", where=where),
+                              "Is it reachable from this gateway?")
     if isinstance(error, ConnectionRefusedError):
-        return DeliveryFailed(f"{where} refuses the connection.", "Does the server run, and on this port?")
+        return DeliveryFailed(Sentence("%(where)s refuses the connection.", where=where),
+                              "Does the server run, and on this port?")
     if isinstance(error, FileNotFoundError):
-        return DeliveryFailed(f"There is no {host} on this gateway.", "Does a syslog daemon run?")
+        return DeliveryFailed(Sentence("There is no %(host)s on this gateway.", host=host), "Does a syslog daemon run?")
     if isinstance(error, OSError) and error.strerror:
-        return DeliveryFailed(f"{where} cannot be reached: {error.strerror}.", "Is it reachable from this gateway?")
-    return DeliveryFailed(f"{where} answered something unexpected: {excerpt(str(error) or type(error).__name__)}")
+        return DeliveryFailed(Sentence("%(where)s cannot be reached: %(why)s.", where=where, why=error.strerror),
+                              "Is it reachable from this gateway?")
+    return DeliveryFailed(Sentence("%(where)s answered something unexpected: %(error)s",
+                                   where=where, error=excerpt(str(error) or type(error).__name__)))
 
 
 def excerpt(answer: str | bytes) -> str:
@@ -96,7 +103,8 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
     if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
-        raise DeliveryFailed(f"{host} has another certificate than the one stated: its fingerprint is {shown}.",
+        raise DeliveryFailed(Sentence("%(host)s has another certificate than the one stated: its fingerprint is "
+                                      "%(shown)s.", host=host, shown=shown),
                              "Was it renewed? Else somebody is in between.")  # fmt: skip
 
 
@@ -111,7 +119,8 @@ def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, h
                 shown = _fingerprint(untrusted.sock)
         except Exception:
             raise refused from None
-        raise DeliveryFailed(f"{refused.message} Its fingerprint is {shown}.", refused.remedy) from None
+        raise DeliveryFailed(Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=shown),
+                             refused.remedy) from None
     try:
         check_fingerprint(connection.sock, fingerprint, host)
     except DeliveryFailed:

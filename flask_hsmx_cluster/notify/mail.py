@@ -13,6 +13,7 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
+from ..sentence import Sentence
 from .config import Target, mail_server
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, connect_verified, excerpt, failure
 from .message import Message, body, subject
@@ -45,26 +46,30 @@ def send(target: Target, message: Message) -> str:
                     server.quit()
         return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
-        raise DeliveryFailed(f"{host} does not accept user name and password: {_reply_text(error)}",
+        raise DeliveryFailed(Sentence("%(host)s does not accept user name and password: %(error)s",
+                                      host=host, error=_reply_text(error)),
                              "Type them again.") from None  # fmt: skip
     except smtplib.SMTPSenderRefused as error:
-        raise DeliveryFailed(f"{host} does not accept the sender {target.sender}: {_reply_text(error)}",
+        raise DeliveryFailed(Sentence("%(host)s does not accept the sender %(sender)s: %(error)s",
+                                      host=host, sender=target.sender, error=_reply_text(error)),
                              "Which sender may this user have?") from None  # fmt: skip
     except smtplib.SMTPRecipientsRefused as error:
         raise DeliveryFailed(_not_accepted(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
-        raise DeliveryFailed(f"{host} cannot do that: {excerpt(str(error))}",
+        raise DeliveryFailed(Sentence("%(host)s cannot do that: %(error)s", host=host, error=excerpt(str(error))),
                              "Choose another protection or port.") from None  # fmt: skip
     except smtplib.SMTPResponseException as error:
-        raise DeliveryFailed(f"{host} does not take the mail: {_reply_text(error)}") from None
+        raise DeliveryFailed(Sentence("%(host)s does not take the mail: %(error)s",
+                                      host=host, error=_reply_text(error))) from None
     except UnicodeEncodeError:
         raise DeliveryFailed("User name and password of a mail server have ASCII characters only.",
                              "Choose another password.") from None  # fmt: skip
     except (smtplib.SMTPException, ValueError) as error:  # ValueError: invalid base64 in an AUTH challenge
         if isinstance(error.__context__, TimeoutError):  # smtplib reports a timeout as a disconnect
-            raise DeliveryFailed(f"{host} port {port} does not answer in time.",
+            raise DeliveryFailed(Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port),
                                  "Is it the right port, and the right protection?") from None  # fmt: skip
-        raise DeliveryFailed(f"{host} does not speak SMTP as expected: {excerpt(str(error))}",
+        raise DeliveryFailed(Sentence("%(host)s does not speak SMTP as expected: %(error)s",
+                                      host=host, error=excerpt(str(error))),
                              "Is it the right port, and the right protection?") from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
@@ -191,4 +196,4 @@ def _not_accepted(refused: Refusals) -> str:
     reasons = "; ".join(f"{address}: {code} {excerpt(words).rstrip('.')}" for address, (code, words) in refused.items())
     temporary = all(code // 100 == 4 for code, _ in refused.values())
     remedy = "If that lasts, see its log." if temporary else "Correct or remove the address."
-    return f"The mail server does not accept {reasons}. {remedy}"
+    return Sentence("The mail server does not accept %(reasons)s. %(remedy)s", reasons=reasons, remedy=remedy)

@@ -21,6 +21,7 @@ from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from ..settings.values import Json
 from . import policy
 from .config import Target
@@ -114,7 +115,7 @@ def not_ready(status: Mapping[str, Any]) -> Alarm | None:
     if status["peer"].get("maintenance"):
         return None
     reasons = " ".join(status["readiness"]["reasons"])
-    return Alarm("not_ready", "warning", f"A fail-over would not work now: {reasons}",
+    return Alarm("not_ready", "warning", Sentence("A fail-over would not work now: %(reasons)s", reasons=reasons),
                  "Look at the page Network / Cluster settings.")  # fmt: skip
 
 
@@ -357,7 +358,8 @@ class NotifyManager(Manager):
         heads = self._cluster.require_heads()
         target = next((candidate for candidate in heads.applied.settings.notify if candidate.name == name), None)
         if target is None:
-            raise RequestRefused(f"There is no notification target {name:.40}.", "Look at the list again.")
+            raise RequestRefused(Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
+                                 "Look at the list again.")
         wall, gateway = _wall(), self._cluster.config.node_name
         news = Notice("test", "test", "test", gateway, "info", "This is a test. Nothing is wrong.", at=wall).named()
         began = boot_time_s()
@@ -365,7 +367,8 @@ class NotifyManager(Manager):
             sending = self._send(target, self._message((news,), wall))
             arrived, answer = sending.wait()
         except OSError as error:
-            raise RequestRefused(f"The process that sends cannot be started: {error.strerror}.") from None
+            raise RequestRefused(Sentence("The process that sends cannot be started: %(why)s.",
+                                          why=error.strerror)) from None
         whole = arrived and not sending.flaw and not sending.later
         if arrived:
             with self._lock:  # the target is reachable again, so the back-off ends
@@ -398,8 +401,10 @@ class NotifyManager(Manager):
         with self._lock:
             return [
                 Alarm(f"notify_{name}", "warning",
-                      f"{name} is not told of alarms: {state.error}" if state.failures >= FAILURES_SHOWN
-                      else f"Alarms may not reach every recipient of {name}: {state.flaw}",
+                      Sentence("%(name)s is not told of alarms: %(error)s", name=name, error=state.error)
+                      if state.failures >= FAILURES_SHOWN
+                      else Sentence("Alarms may not reach every recipient of %(name)s: %(flaw)s",
+                                    name=name, flaw=state.flaw),
                       "Test it on the page Notifications.")
                 for name, state in self._states().items() if state.failures >= FAILURES_SHOWN or state.flaw
             ]  # fmt: skip

@@ -10,6 +10,7 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
+from ..sentence import Sentence
 from . import message
 from .config import Target, syslog_server
 from .delivery import STEP_S, DeliveryFailed, failure
@@ -101,6 +102,7 @@ def _send_unix(path: str, lines: list[bytes]) -> None:
         try:
             connection.connect(path)
         except (ConnectionRefusedError, PermissionError) as error:
-            raise DeliveryFailed(f"{path} takes nothing: {error.strerror}.", "Does a syslog daemon run?") from None
+            raise DeliveryFailed(Sentence("%(path)s takes nothing: %(why)s.", path=path, why=error.strerror),
+                                 "Does a syslog daemon run?") from None
         for line in lines:
             connection.sendall(line)

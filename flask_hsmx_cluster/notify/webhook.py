@@ -11,6 +11,7 @@ import time
 from typing import Any
 
 from ..http_tls import read_body
+from ..sentence import Sentence
 from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, connect_verified, excerpt, failure
 from .message import Message, body, subject
@@ -38,16 +39,20 @@ def send(target: Target, message: Message) -> str:
         finally:
             connection.close()
     except http.client.HTTPException as error:
-        raise DeliveryFailed(f"{host} does not speak HTTP as expected: {excerpt(repr(error))}",
+        raise DeliveryFailed(Sentence("%(host)s does not speak HTTP as expected: %(error)s",
+                                      host=host, error=excerpt(repr(error))),
                              "Is it the right port?") from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
     status = f"{answer.status} {excerpt(answer.reason)}"
     if 300 <= answer.status < 400:
-        raise DeliveryFailed(f"{host} wants us to go elsewhere ({status}); redirects are not followed.",
+        raise DeliveryFailed(Sentence("%(host)s wants us to go elsewhere (%(status)s); redirects are not followed.",
+                                      host=host, status=status),
                              "Enter the final address.")  # fmt: skip
     if not 200 <= answer.status < 300:
-        raise DeliveryFailed(f"{host} answered {status}{f': {text}' if text else ''}", "See the receiver's log.")
+        raise DeliveryFailed(Sentence("%(host)s answered %(status)s%(value)s",
+                                      host=host, status=status, value=f": {text}" if text else ""),
+                             "See the receiver's log.")
     return f"{host} answered {status}{f': {text}' if text else ''}"
 
 

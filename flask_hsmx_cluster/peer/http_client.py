@@ -18,6 +18,7 @@ from ipaddress import ip_address
 from ..control import MAX_MESSAGE
 from ..errors import PeerUnavailable, RequestRefused
 from ..http_tls import read_body
+from ..sentence import Sentence
 
 CONNECT_TIMEOUT_S = 1.0
 #: TCP's segment size in both directions, bytes. Every link carries it, so requests pass an MTU black hole.
@@ -142,9 +143,8 @@ class _Attempts(ExitStack):
             return self.refusal
         why = "; ".join(f"{route.remote}: {_reason(error)}" for route, error in self._errors.items())
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
-        return PeerUnavailable(
-            f"The other gateway did not answer ({why or 'no link to it'}).", _IF_STALLED if stalled else _WHAT_TO_DO
-        )
+        return PeerUnavailable(Sentence("The other gateway did not answer (%(why)s).", why=why or "no link to it"),
+                               _IF_STALLED if stalled else _WHAT_TO_DO)
 
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
@@ -180,9 +180,8 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
     except ValueError:
         usable = False
     if not usable:
-        raise RequestRefused(
-            f"{text[:60]!r} is not an address of a gateway.", "Enter one like 192.0.2.1 or 192.0.2.1:8080."
-        )
+        raise RequestRefused(Sentence("%(text)s is not an address of a gateway.", text=repr(text[:60])),
+                             "Enter one like 192.0.2.1 or 192.0.2.1:8080.")
     return str(address), port
 
 
@@ -223,7 +222,7 @@ def _source(route: PeerRoute) -> tuple[str, int] | None:
 def _answer(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
         raise PeerUnavailable(
-            f"The other gateway's web app answered {response.status}.",
+            Sentence("The other gateway's web app answered %(status)s.", status=response.status),
             "Is its agent running, and its cluster extension at the same URL?",
         )
     body = read_body(response, MAX_MESSAGE + 1)

@@ -39,7 +39,7 @@ from ..preflight.checks import EchoWindow, Facts, Report, routes_between
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
 from ..replication.preflight import DatabaseFacts, GatewayData
-from ..sentence import with_keys
+from ..sentence import Sentence, with_keys
 from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
 from ..settings.revisions import Heads
@@ -79,7 +79,7 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
                 [
                     Finding(
                         "address",
-                        f"The {kind} link's port or address cannot be read.",
+                        Sentence("The %(kind)s link's port or address cannot be read.", kind=kind),
                         "Enter a port and an address with prefix length, for example 192.0.2.10/24.",
                         f"ends.{kind}.address",
                     )
@@ -350,7 +350,7 @@ class Creator:
                     cluster.store.set_peer(former_peer)
                     cluster.store.save_heads(revisions.abort(heads, digest))
                     raise
-                cluster.store.record("joined", "info", f"{facts.name} has joined the cluster.")
+                cluster.store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
             self._use_up_code(joiner)
         return {"done": True}
 

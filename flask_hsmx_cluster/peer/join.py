@@ -23,6 +23,7 @@ from ..preflight.cloned_image import check_image
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
 from ..replication.preflight import DatabaseFacts, GatewayData
+from ..sentence import Sentence
 from ..settings import revisions, rules
 from ..settings.model import Node, Settings, from_dict, to_dict
 from ..settings.revisions import Heads, Revision, RevisionRefused
@@ -271,7 +272,7 @@ class Joining:
             answer = self._exchange.ask("joined", timeout_s=4.0, target=target, digest=revision.digest)
         except PeerUnavailable as error:
             raise PeerUnavailable(
-                f"Both agreed, but the other gateway's last answer is missing: {error.message}",
+                Sentence("Both agreed, but the other gateway's last answer is missing: %(why)s", why=error.message),
                 "This gateway goes on asking and joins by itself; or repeat the join.",
             ) from None
         if answer.get("member") is not True:
@@ -295,7 +296,8 @@ class Joining:
                 raise
             cluster.store.finish_joining(heads)
         peer = cluster.store.peer()
-        cluster.store.record("joined", "info", f"This gateway has joined {peer.name if peer else 'a cluster'}.")
+        cluster.store.record("joined", "info",
+                             Sentence("This gateway has joined %(name)s.", name=peer.name if peer else "a cluster"))
 
 
 def _key(data: Any) -> Key:

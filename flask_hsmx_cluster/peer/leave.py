@@ -9,6 +9,7 @@ from typing import Any
 from ..agent.cluster import Cluster, new_key
 from ..agent.store.store import wall_time
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
+from ..sentence import Sentence
 from ..settings import revisions
 from ..settings.revisions import Heads
 from .invitation import Creator, without
@@ -54,7 +55,8 @@ class Leaving:
                 with cluster.state_lock:
                     cluster.dissolve()
             except ClusterError as error:
-                raise RequestRefused(f"This gateway could not leave: {error.message}", error.remedy) from None
+                raise RequestRefused(Sentence("This gateway could not leave: %(why)s", why=error.message),
+                                     error.remedy) from None
             informed = other is not None and self._tell(other)
             cluster.store.record(
                 "left", "info", "This gateway has left the cluster.", [] if informed else ["the other one was not told"]
@@ -82,7 +84,7 @@ class Leaving:
             if force:
                 return None
             raise PeerUnavailable(
-                f"The other gateway would not know that this one has left: {error.message}",
+                Sentence("The other gateway would not know that this one has left: %(why)s", why=error.message),
                 "Repeat when it can be reached. If it is gone for good, replace it: `flask cluster replace`, or on the "
                 "page. If this one leaves by force while the other is off, nobody serves any more.",
             ) from None
@@ -91,9 +93,8 @@ class Leaving:
                 self._hand_over()
             except RequestRefused as error:
                 if not force:
-                    raise RequestRefused(
-                        f"The other gateway cannot take over: {error.message}", "Mend that, or leave by force."
-                    ) from None
+                    raise RequestRefused(Sentence("The other gateway cannot take over: %(why)s", why=error.message),
+                                         "Mend that, or leave by force.") from None
         return other
 
     def _tell(self, other: Recipient) -> bool:
@@ -107,7 +108,7 @@ class Leaving:
 
     def _on_left(self, sender: str, _arguments: dict[str, Any]) -> dict[str, Any]:
         name = self._go_on_alone(sender)
-        self._cluster.store.record("left", "info", f"{name} has left the cluster.")
+        self._cluster.store.record("left", "info", Sentence("%(name)s has left the cluster.", name=name))
         return {}
 
     def replace(self) -> dict[str, Any]:
@@ -121,16 +122,13 @@ class Leaving:
             if peer is None:
                 raise RequestRefused("There is no other gateway in the cluster.", "Show a pairing code instead.")
             if sign := self._sign_of_life():
-                raise RequestRefused(
-                    f"{peer.name} is not dead: {sign}.", "Switch it off first, or let it leave the cluster in order."
-                )
+                raise RequestRefused(Sentence("%(name)s is not dead: %(sign)s.", name=peer.name, sign=sign),
+                                     "Switch it off first, or let it leave the cluster in order.")
             self._go_on_alone(peer.node_id)
-            cluster.store.record(
-                "replaced",
-                "warning",
-                f"{peer.name} was taken out of the cluster: another gateway is to take its place.",
-                ["the cluster has a new key, so that it cannot come back by itself"],
-            )
+            cluster.store.record("replaced", "warning",
+                                 Sentence("%(name)s was taken out of the cluster: another gateway is to take its "
+                                          "place.", name=peer.name),
+                                 ["the cluster has a new key, so that it cannot come back by itself"])
             return {**self._creator.new_code(), "replaced": peer.name}
 
     def _sign_of_life(self) -> str:
@@ -139,11 +137,11 @@ class Leaving:
         snapshot = cluster.hot.snapshot()
         heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
         if heard or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
-            return f"it is heard on {heard[0]}" if heard else "it is heard"
+            return Sentence("it is heard on %(heard)s", heard=heard[0]) if heard else "it is heard"
         for vip in cluster.require_heads().applied.settings.virtual_ips:
             address = str(vip.address.ip)
             if cluster.hot.probe_address(vip.port, address, PROBE_S):
-                return f"something else answers at {address}"
+                return Sentence("something else answers at %(address)s", address=address)
         try:
             self._exchange.ask("hello", timeout_s=2.0)
         except Replaced:

@@ -39,6 +39,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ..control import MAX_MESSAGE
 from ..errors import PairingFailed
+from ..sentence import Sentence
 
 #: How long a code lives, s.
 LIFETIME_S = 600
@@ -102,12 +103,12 @@ def code_hash(code: str) -> bytes:
     """
     plain = "".join(code.upper().split()).replace("-", "").translate(_READ_AS)
     if len(plain) != _CODE_CHARACTERS + 1:
-        raise PairingFailed(
-            f"A pairing code has {_CODE_CHARACTERS + 1} characters, this one has {len(plain)}.", "Type it again."
-        )
+        raise PairingFailed(Sentence("A pairing code has %(code_characters)s characters, this one has %(count)s.",
+                                     code_characters=_CODE_CHARACTERS + 1, count=len(plain)),
+                            "Type it again.")
     if wrong := sorted(set(plain) - set(_ALPHABET)):
         shown = wrong[0] if wrong[0].isprintable() else "?"
-        raise PairingFailed(f"A pairing code has no character {shown!r}.", "Type it again.")
+        raise PairingFailed(Sentence("A pairing code has no character %(shown)s.", shown=repr(shown)), "Type it again.")
     values = [_ALPHABET.index(character) for character in plain]
     if _check(values[:-1]) != values[-1]:
         raise PairingFailed("The pairing code has a typing error.", "Compare it character by character.")

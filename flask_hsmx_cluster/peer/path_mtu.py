@@ -22,6 +22,7 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
+from ..sentence import Sentence
 from ..settings.values import between, read
 from .rpc import PeerRPC
 
@@ -183,11 +184,10 @@ class PathMtu(Manager):
         """Return an alarm for each path that drops large packets."""
         with self._lock:
             return [
-                Alarm(
-                    f"mtu_{name}", "warning", f"Large packets are lost over {name}. {' '.join(losses)}",
-                    f"Give port {probe.port} the same MTU on both gateways, and let every switch between them pass "
-                    "that size. Or lower the MTU on both to what arrives.",
-                )
+                Alarm(f"mtu_{name}", "warning",
+                      Sentence("Large packets are lost over %(name)s. %(losses)s", name=name, losses=" ".join(losses)),
+                      Sentence("Give port %(port)s the same MTU on both gateways, and let every switch between them "
+                               "pass that size. Or lower the MTU on both to what arrives.", port=probe.port))
                 for name, probe in self._probes.items()
                 if (losses := list(self._losses(name)))
             ]  # fmt: skip

@@ -35,7 +35,7 @@ from ..control import MAX_MESSAGE, read_json, result_from_dict
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat.topology import Key
 from ..preflight.checks import routes_between
-from ..sentence import with_keys
+from ..sentence import Sentence, with_keys
 from ..settings.model import Settings
 from ..settings.revisions import Heads
 from ..settings.values import Json, read
@@ -345,7 +345,7 @@ class PeerRPC:
             except SealRefused as refused:
                 self._count(refused.refusal)
                 raise PeerUnavailable(
-                    f"What answered is not the other gateway ({refused.refusal.value}).",
+                    Sentence("What answered is not the other gateway (%(refusal)s).", refusal=refused.refusal.value),
                     "Is another machine at its address?",
                 ) from None
         raise PeerUnavailable("The other gateway's agent keeps starting anew.", "See its log.")

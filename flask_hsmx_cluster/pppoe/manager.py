@@ -14,6 +14,7 @@ from ..agent.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from ..services.manager import ServicesManager
 from . import config
 
@@ -80,18 +81,22 @@ class PPPoEManager(Manager):
             raise RequestRefused("Connections are dialled on the active gateway only.", "Do it there.")
         self._services.command("pppoe", name=name, connect=connect)
         what = "connected" if connect else "disconnected"
-        self._cluster.store.record("pppoe_command", "info", f"An operator {what} PPPoE connection {name}.")
+        self._cluster.store.record("pppoe_command", "info",
+                                   Sentence("An operator %(what)s PPPoE connection %(name)s.", what=what, name=name))
         return {"name": name, "connect": connect}
 
     def _note(self, row: dict[str, Any]) -> None:
         before, now = self._states.get(row["name"], "down"), row["state"]
         if now == "up" and before != "up":
-            text = f"PPPoE connection {row['name']} is up with {row['address']} on {row['interface']}."
+            text = Sentence("PPPoE connection %(name)s is up with %(address)s on %(interface)s.",
+                            name=row["name"], address=row["address"], interface=row["interface"])
             self._cluster.store.record("pppoe_up", "info", text)
         elif before == "up" and now != "up":
-            why = row["fault"] or f"It {row['text']}."
+            why = row["fault"] or Sentence("It %(text)s.", text=row["text"])
             severity = "warning" if row["fault"] else "info"
-            self._cluster.store.record("pppoe_down", severity, f"PPPoE connection {row['name']} has ended. {why}")
+            self._cluster.store.record("pppoe_down", severity,
+                                       Sentence("PPPoE connection %(name)s has ended. %(why)s",
+                                                name=row["name"], why=why))
 
     def _share(self, sessions: list[dict[str, Any]]) -> None:
         if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_heads()):

@@ -22,6 +22,7 @@ from ..alarms import Alarm
 from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
+from ..sentence import Sentence
 from ..services.participant import Transition
 from .config import Connection
 from .pppd import Pppd, end_orphans, send_padt
@@ -220,7 +221,8 @@ class PPPoE:
             if not self._serving:
                 raise RequestRefused("Connections are dialled on the active gateway only.", "Do it there.")
             if not line.connection.enabled:
-                raise RequestRefused(f"{name} is switched off in the settings.", "Switch it on there.")
+                raise RequestRefused(Sentence("%(name)s is switched off in the settings.", name=name),
+                                     "Switch it on there.")
             line.held = not connect
             line.due_at, line.attempts = 0.0, 0
             self._wake()
@@ -340,12 +342,12 @@ class PPPoE:
     def _alarms(self, line: Dialler, now: float) -> Iterator[Alarm]:
         if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > PATIENCE_S):
             return
-        yield Alarm(
-            f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
-            f"PPPoE connection {line.connection.name} is down. {line.fault}".strip(),
-            "Correct user name and password." if line.refused else
-            f"Check the line at {line.connection.port} and the modem. It is dialled again by itself.",
-        )
+        yield Alarm(f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
+                    Sentence("PPPoE connection %(name)s is down. %(fault)s",
+                             name=line.connection.name, fault=line.fault).strip(),
+                    "Correct user name and password." if line.refused
+                    else Sentence("Check the line at %(port)s and the modem. It is dialled again by itself.",
+                                  port=line.connection.port))
 
     def _state(self, line: Dialler, now: float) -> tuple[str, str]:
         if line.pppd is not None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ..errors import Finding, NetworkError
 from ..networks.config import Alias, Network
+from ..sentence import Sentence
 from ..settings.addressing import Port
 from ..settings.model import Settings, VirtualIP
 
@@ -25,21 +26,19 @@ def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe
         try:
             strangers = probe(vip.port, str(vip.address.ip), PROBE_TIMEOUT_S)
         except NetworkError as error:
-            yield Finding(
-                "probe_failed", f"{vip.port} cannot be probed: {error.message}", error.remedy, f"virtual_ips.{at}.port"
-            )
+            yield Finding("probe_failed",
+                          Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
+                          error.remedy, f"virtual_ips.{at}.port")
             continue
         if strangers:
             yield in_use(at, vip, strangers)
 
 
 def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
-    return Finding(
-        "virtual_ip_in_use",
-        f"Another machine ({', '.join(macs[:3])}) answers for the virtual IP {vip.address.ip} on {vip.port}.",
-        "Choose a free address, or take it away from that machine.",
-        f"virtual_ips.{at}.address",
-    )
+    return Finding("virtual_ip_in_use",
+                   Sentence("Another machine (%(macs)s) answers for the virtual IP %(ip)s on %(port)s.",
+                            macs=", ".join(macs[:3]), ip=vip.address.ip, port=vip.port),
+                   "Choose a free address, or take it away from that machine.", f"virtual_ips.{at}.address")
 
 
 def check_new_ports(
@@ -55,7 +54,7 @@ def check_new_ports(
             if any(port["name"] == vip.port and not port["carrier"] for port in ports.get(node.node_id, ())):
                 yield Finding(
                     "no_carrier",
-                    f"The port {vip.port} of {node.name} has no carrier.",
+                    Sentence("The port %(port)s of %(name)s has no carrier.", port=vip.port, name=node.name),
                     "Plug in its cable, and see whether the other end is on.",
                     f"virtual_ips.{at}.port",
                 )
@@ -82,17 +81,15 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
     try:
         answered = probe(wanted)
     except NetworkError as error:
-        text = f"The new addresses cannot be looked for: {error.message}"
+        text = Sentence("The new addresses cannot be looked for: %(why)s", why=error.message)
         yield Finding("probe_failed", text, error.remedy, new[0][0])
         return
     for where, entry in new:
         if macs := answered.get((entry.port, str(entry.address.ip))):
-            yield Finding(
-                "address_in_use",
-                f"Another machine ({', '.join(macs[:3])}) answers for {entry.address.ip} on {entry.port}.",
-                "Choose a free address, or take it away from that machine.",
-                f"{where}.address",
-            )
+            yield Finding("address_in_use",
+                          Sentence("Another machine (%(macs)s) answers for %(ip)s on %(port)s.",
+                                   macs=", ".join(macs[:3]), ip=entry.address.ip, port=entry.port),
+                          "Choose a free address, or take it away from that machine.", f"{where}.address")
 
 
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:

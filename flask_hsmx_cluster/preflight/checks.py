@@ -19,6 +19,7 @@ from typing import Annotated, Any
 from ..agent.store.store import PeerFacts
 from ..errors import Finding, NetworkError
 from ..peer.http_client import PeerRoute, reachable
+from ..sentence import Sentence
 from ..settings import rules
 from ..settings.addressing import Port
 from ..settings.model import Settings
@@ -157,7 +158,7 @@ def check_disk(state_dir: str) -> Iterator[Finding]:
     if free < DISK_FREE_LEAST:
         yield Finding(
             "disk_space",
-            f"Only {free // 1_000_000} MB are free in {state_dir}.",
+            Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
             "Free at least 50 MB on this gateway.",
         )
 
@@ -170,11 +171,11 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
                 probe.bind((address, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                yield Finding(
-                    "heartbeat_port_in_use",
-                    f"Another program uses UDP port {port} on {address}.",
-                    f"Stop it (`ss -lunp sport = {port}` names it), or set HSMX_CLUSTER_HEARTBEAT_PORT on both.",
-                )
+                yield Finding("heartbeat_port_in_use",
+                              Sentence("Another program uses UDP port %(port)s on %(address)s.",
+                                       port=port, address=address),
+                              Sentence("Stop it (`ss -lunp sport = %(port)s` names it), or set "
+                                       "HSMX_CLUSTER_HEARTBEAT_PORT on both.", port=port))
 
 
 def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joining: bool) -> Iterator[Finding]:
@@ -188,7 +189,7 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joini
         if name in by_name and not by_name[name]["carrier"]:
             yield Finding(
                 "no_carrier",
-                f"The port {name} has no carrier.",
+                Sentence("The port %(name)s has no carrier.", name=name),
                 "Plug in its cable, and see whether the other end is on.",
                 blocking=blocking,
             )
@@ -206,7 +207,7 @@ def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
     if peer.in_cluster:
         yield Finding(
             "already_in_cluster",
-            f"{peer.name} is in a cluster with another gateway already.",
+            Sentence("%(name)s is in a cluster with another gateway already.", name=peer.name),
             "Leave that cluster first, on that gateway.",
         )
 
@@ -216,36 +217,32 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
     common = min(own.protocol, peer.protocol)
     if common < max(own.protocol_least, peer.protocol_least):
         older = own if own.protocol < peer.protocol else peer
-        yield Finding(
-            "protocol_incompatible",
-            f"The two gateways have no protocol in common ({own.name}: {own.protocol}, {peer.name}: {peer.protocol}).",
-            f"Update {older.name} (firmware {older.firmware}).",
-        )
+        yield Finding("protocol_incompatible",
+                      Sentence("The two gateways have no protocol in common (%(name)s: %(protocol)s, %(peer)s: "
+                               "%(peer_protocol)s).",
+                               name=own.name, protocol=own.protocol, peer=peer.name, peer_protocol=peer.protocol),
+                      Sentence("Update %(name)s (firmware %(firmware)s).", name=older.name, firmware=older.firmware))
     elif own.firmware != peer.firmware:
-        yield Finding(
-            "firmware_differs",
-            f"{own.name} runs firmware {own.firmware}, {peer.name} runs {peer.firmware}.",
-            "They work together; bring both to the same firmware soon.",
-            blocking=False,
-        )
+        yield Finding("firmware_differs",
+                      Sentence("%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.",
+                               name=own.name, firmware=own.firmware, peer=peer.name, peer_firmware=peer.firmware),
+                      "They work together; bring both to the same firmware soon.", blocking=False)
     if own.heartbeat_port != peer.heartbeat_port:
-        yield Finding(
-            "heartbeat_ports_differ",
-            f"Heartbeats use UDP port {own.heartbeat_port} on {own.name} and {peer.heartbeat_port} on {peer.name}.",
-            "Set HSMX_CLUSTER_HEARTBEAT_PORT alike on both.",
-        )
+        yield Finding("heartbeat_ports_differ",
+                      Sentence("Heartbeats use UDP port %(heartbeat_port)s on %(name)s and %(peer)s on %(peer_name)s.",
+                               heartbeat_port=own.heartbeat_port, name=own.name, peer=peer.heartbeat_port,
+                               peer_name=peer.name),
+                      "Set HSMX_CLUSTER_HEARTBEAT_PORT alike on both.")
 
 
 def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
     """Do the wall clocks agree? Nothing is decided by them, but event logs are read side by side."""
     difference_s = peer.wall_s - own_wall_s
     if abs(difference_s) > CLOCK_DIFFERENCE_S:
-        yield Finding(
-            "clock_difference",
-            f"The clock of {peer.name} is {abs(difference_s):.0f} s {'ahead' if difference_s > 0 else 'behind'}.",
-            "Let both follow the same time server.",
-            blocking=False,
-        )
+        yield Finding("clock_difference",
+                      Sentence("The clock of %(name)s is %(seconds)s s %(value)s.", name=peer.name,
+                               seconds=f"{abs(difference_s):.0f}", value="ahead" if difference_s > 0 else "behind"),
+                      "Let both follow the same time server.", blocking=False)
 
 
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
@@ -260,13 +257,12 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
         for facts in (own, peer):
             names = sorted(str(port["name"]) for port in facts.ports)
             if vip.port not in names:
-                yield Finding(
-                    "port_names_differ",
-                    f"{facts.name} has no port {vip.port}, on which the virtual IP {vip.address.ip} shall be; "
-                    f"it has {', '.join(names[:12])}.",
-                    "Network ports must have the same names on both gateways: rename one, or choose another.",
-                    f"virtual_ips.{at}.port",
-                )
+                yield Finding("port_names_differ",
+                              Sentence("%(name)s has no port %(port)s, on which the virtual IP %(ip)s shall be; it "
+                                       "has %(names)s.",
+                                       name=facts.name, port=vip.port, ip=vip.address.ip, names=", ".join(names[:12])),
+                              "Network ports must have the same names on both gateways: rename one, or choose another.",
+                              f"virtual_ips.{at}.port")
 
 
 def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iterator[Finding]:
@@ -276,21 +272,21 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
         try:
             answered = probe(vip.port, str(vip.address.ip), PROBE_TIMEOUT_S)
         except NetworkError as error:
-            yield Finding(
-                "probe_failed", f"{vip.port} cannot be probed: {error.message}", error.remedy, f"virtual_ips.{at}.port"
-            )
+            yield Finding("probe_failed",
+                          Sentence("%(port)s cannot be probed: %(why)s", port=vip.port, why=error.message),
+                          error.remedy, f"virtual_ips.{at}.port")
             continue
         strangers = [mac for mac in answered if mac != macs.get(vip.port) and not (vip.virtual_mac and _local(mac))]
         if strangers:
             yield in_use(at, vip, strangers)
         elif not answered:
-            yield Finding(
-                "not_same_network",
-                f"The virtual IP {vip.address.ip}, which {creator.name} has, is not seen from this gateway's "
-                f"{vip.port}: the two ports are not on the same network.",
-                f"Check the cable, switch port and VLAN of {vip.port} on both gateways.",
-                f"virtual_ips.{at}.port",
-            )
+            yield Finding("not_same_network",
+                          Sentence("The virtual IP %(ip)s, which %(name)s has, is not seen from this gateway's "
+                                   "%(port)s: the two ports are not on the same network.",
+                                   ip=vip.address.ip, name=creator.name, port=vip.port),
+                          Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.",
+                                   port=vip.port),
+                          f"virtual_ips.{at}.port")
 
 
 def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
@@ -307,13 +303,13 @@ def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerFacts) -> Iter
     """Can the peer's web app be reached over each link?"""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
-            yield Finding(
-                "http_unreachable",
-                f"The web app of {peer.name} cannot be reached at {route.remote}, TCP port {peer.http_port}, over the "
-                f"{kind} link: {why}.",
-                f"Let {route.local} reach TCP port {peer.http_port} in the firewall of {peer.name}; check the cable.",
-                f"links.{kind}.{peer.node_id}.address",
-            )
+            yield Finding("http_unreachable",
+                          Sentence("The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
+                                   "over the %(kind)s link: %(why)s.",
+                                   name=peer.name, remote=route.remote, http_port=peer.http_port, kind=kind, why=why),
+                          Sentence("Let %(local)s reach TCP port %(http_port)s in the firewall of %(name)s; check the "
+                                   "cable.", local=route.local, http_port=peer.http_port, name=peer.name),
+                          f"links.{kind}.{peer.node_id}.address")
 
 
 def check_heartbeats(
@@ -335,12 +331,13 @@ def check_heartbeats(
             (kind in heard, peer.name, route.remote, own_name),
         ):
             if not there:
-                yield Finding(
-                    "heartbeat_unreachable",
-                    f"Datagrams from {sender} to {receiver}, UDP port {port}, do not arrive over the {kind} link.",
-                    f"Let {source} reach UDP port {port} in the firewall of {receiver}; check the cable.",
-                    f"links.{kind}.{peer.node_id}.address",
-                )
+                yield Finding("heartbeat_unreachable",
+                              Sentence("Datagrams from %(sender)s to %(receiver)s, UDP port %(port)s, do not arrive "
+                                       "over the %(kind)s link.",
+                                       sender=sender, receiver=receiver, port=port, kind=kind),
+                              Sentence("Let %(source)s reach UDP port %(port)s in the firewall of %(receiver)s; check "
+                                       "the cable.", source=source, port=port, receiver=receiver),
+                              f"links.{kind}.{peer.node_id}.address")
 
 
 class EchoWindow:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..errors import Finding
+from ..sentence import Sentence
 
 if TYPE_CHECKING:
     from .checks import Facts
@@ -27,21 +28,18 @@ def check_image(own: Facts, peer: Facts) -> Iterator[Finding]:
     :param own: of the gateway that joins: it is the one to be changed.
     """
     if own.machine and own.machine == peer.machine:
-        yield Finding(
-            "machine_id_same",
-            f"{own.name} and {peer.name} have the same machine id, as they were made from one image: a DHCP server may "
-            "give both the same address.",
-            f"On {own.name}, outside of the cluster (let it leave first): `tr -d - </proc/sys/kernel/random/uuid "
-            ">/etc/machine-id; reboot`. Then join. In the image, /etc/machine-id should be empty: each gateway then "
-            "makes one at its first boot.",
-            blocking=False,
-        )
+        yield Finding("machine_id_same",
+                      Sentence("%(name)s and %(peer)s have the same machine id, as they were made from one image: a "
+                               "DHCP server may give both the same address.", name=own.name, peer=peer.name),
+                      Sentence("On %(name)s, outside of the cluster (let it leave first): `tr -d - "
+                               "</proc/sys/kernel/random/uuid >/etc/machine-id; reboot`. Then join. In the image, "
+                               "/etc/machine-id should be empty: each gateway then makes one at its first boot.",
+                               name=own.name),
+                      blocking=False)
     if own.host_key and own.host_key == peer.host_key:
-        yield Finding(
-            "host_key_same",
-            f"{own.name} and {peer.name} have the same SSH host keys, as they were made from one image: whoever has "
-            "one of them can pass for the other.",
-            f"On {own.name}: `rm /etc/ssh/ssh_host_*; ssh-keygen -A; systemctl restart ssh`. Leave them out of the "
-            "image, and make them at the first boot.",
-            blocking=False,
-        )
+        yield Finding("host_key_same",
+                      Sentence("%(name)s and %(peer)s have the same SSH host keys, as they were made from one image: "
+                               "whoever has one of them can pass for the other.", name=own.name, peer=peer.name),
+                      Sentence("On %(name)s: `rm /etc/ssh/ssh_host_*; ssh-keygen -A; systemctl restart ssh`. Leave "
+                               "them out of the image, and make them at the first boot.", name=own.name),
+                      blocking=False)

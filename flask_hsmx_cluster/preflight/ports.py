@@ -12,6 +12,7 @@ from ..errors import Finding
 from ..firewall.check import USES
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import PeerRoute, reachable
+from ..sentence import Sentence
 from ..settings.values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
 
@@ -70,16 +71,14 @@ def check_tried(
         if not trial.why or trial.kind not in routes or (trial.use in idle and trial.why == REFUSED):
             continue
         route, what = routes[trial.kind], USES[Use(trial.use)]
-        yield Finding(
-            "port_closed",
-            f"{sender} does not reach {receiver} at {route.remote}, TCP port {trial.port} ({what}), over the "
-            f"{trial.kind} link: {trial.why}.",
-            f"Let {route.local} reach TCP port {trial.port} in the firewall of {receiver}; "
-            "`flask cluster firewall rules` there prints the rule. See also whether the cable is in order, "
-            "and the port's program runs.",
-            f"links.{trial.kind}",
-            blocking=False,
-        )
+        yield Finding("port_closed",
+                      Sentence("%(sender)s does not reach %(receiver)s at %(remote)s, TCP port %(port)s (%(what)s), "
+                               "over the %(kind)s link: %(why)s.", sender=sender, receiver=receiver,
+                               remote=route.remote, port=trial.port, what=what, kind=trial.kind, why=trial.why),
+                      Sentence("Let %(local)s reach TCP port %(port)s in the firewall of %(receiver)s; `flask cluster "
+                               "firewall rules` there prints the rule. See also whether the cable is in order, and "
+                               "the port's program runs.", local=route.local, port=trial.port, receiver=receiver),
+                      f"links.{trial.kind}", blocking=False)
 
 
 def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config: AgentConfig) -> Iterator[Finding]:
@@ -102,14 +101,14 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
     """
     for kind, route in routes.items():
         if kind not in heard:
-            yield Finding(
-                "port_closed",
-                f"Heartbeats from {sender} to {receiver} do not arrive at {route.remote}, UDP port {port}, over the "
-                f"{kind} link.",
-                f"Let {route.local} reach UDP port {port} in the firewall of {receiver}; "
-                "`flask cluster firewall rules` there prints the rule. See also whether the cable is in order.",
-                f"links.{kind}", blocking=False,
-            )
+            yield Finding("port_closed",
+                          Sentence("Heartbeats from %(sender)s to %(receiver)s do not arrive at %(remote)s, UDP port "
+                                   "%(port)s, over the %(kind)s link.",
+                                   sender=sender, receiver=receiver, remote=route.remote, port=port, kind=kind),
+                          Sentence("Let %(local)s reach UDP port %(port)s in the firewall of %(receiver)s; `flask "
+                                   "cluster firewall rules` there prints the rule. See also whether the cable is in "
+                                   "order.", local=route.local, port=port, receiver=receiver),
+                          f"links.{kind}", blocking=False)
 
 
 _Services = Annotated[list[Service], max_length(MOST_SERVICES)]

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any, Literal, get_args
 
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings.values import REQUIRED, Json, Text, between, matches, printable, read, write
 from .certificate import Certificate, Names, Timestamp
 
@@ -261,32 +262,44 @@ def checks(
 def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: float) -> Iterator[Finding]:
     name, seen = target.name, target.certificate
     if not target.https:
-        yield Finding("renewal_unstated", f"Which certificate {name} shows is not known: its HTTPS port is not stated.",
-                      f"Set HSMX_CLUSTER_HTTPS on {name}.")  # fmt: skip
+        yield Finding("renewal_unstated",
+                      Sentence("Which certificate %(name)s shows is not known: its HTTPS port is not stated.",
+                               name=name),
+                      Sentence("Set HSMX_CLUSTER_HTTPS on %(name)s.", name=name))  # fmt: skip
     elif seen is None:
-        yield Finding("renewal_unseen", f"{name} shows no certificate: {target.problem or 'not looked at yet'}.",
-                      f"See whether the web server of {name} runs, and whether certificate and key belong together.",
-                      )  # fmt: skip
+        yield Finding("renewal_unseen",
+                      Sentence("%(name)s shows no certificate: %(problem)s.",
+                               name=name, problem=target.problem or "not looked at yet"),
+                      Sentence("See whether the web server of %(name)s runs, and whether certificate and key belong "
+                               "together.", name=name))  # fmt: skip
     elif (validity := seen.validity(now)) != "valid":
         word = "has expired" if validity == "expired" else "is not valid yet"
-        yield Finding("renewal_invalid", f"The certificate that {name} shows {word}.",
-                      f"Install a valid one on {name} and reboot it; see whether its clock is right.")  # fmt: skip
+        yield Finding("renewal_invalid",
+                      Sentence("The certificate that %(name)s shows %(word)s.", name=name, word=word),
+                      Sentence("Install a valid one on %(name)s and reboot it; see whether its clock is right.",
+                               name=name))  # fmt: skip
     else:
         former = next((gateway.names for gateway in before if gateway.node_id == target.node_id), ())
         if lost := [host for host in former if host not in seen.names]:
             names = ", ".join(lost)
-            yield Finding("renewal_names", f"The certificate that {name} shows now is not for {names} any more.",
+            yield Finding("renewal_names",
+                          Sentence("The certificate that %(name)s shows now is not for %(names)s any more.",
+                                   name=name, names=names),
                           "Was that meant? Else ask for one with the former names.", blocking=False)  # fmt: skip
         if seen.severity(now) is not None:
-            yield Finding("renewal_soon", f"The certificate that {name} shows ends in {seen.days_left(now)} days.",
+            yield Finding("renewal_soon",
+                          Sentence("The certificate that %(name)s shows ends in %(days)s days.",
+                                   name=name, days=seen.days_left(now)),
                           "Is it the new one?", blocking=False)  # fmt: skip
 
 
 def _check_versions(target: GatewayFacts, other: GatewayFacts) -> Iterator[Finding]:
     common = min(target.protocol, other.protocol)
     if common < max(target.protocol_least, other.protocol_least):
-        yield Finding(
-            "renewal_protocol",
-            f"The two do not understand each other: {target.name} speaks protocol {target.protocol_least} to "
-            f"{target.protocol}, {other.name} {other.protocol_least} to {other.protocol}.",
-            "Install a version in between first.")  # fmt: skip
+        yield Finding("renewal_protocol",
+                      Sentence("The two do not understand each other: %(name)s speaks protocol %(protocol_least)s to "
+                               "%(protocol)s, %(other)s %(other_protocol_least)s to %(other_protocol)s.",
+                               name=target.name, protocol_least=target.protocol_least, protocol=target.protocol,
+                               other=other.name, other_protocol_least=other.protocol_least,
+                               other_protocol=other.protocol),
+                      "Install a version in between first.")  # fmt: skip

@@ -21,6 +21,7 @@ from ..errors import ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import PROTOCOL_LEAST
+from ..sentence import Sentence
 from ..settings.values import Json
 from ..version import PROTOCOL, __version__
 from . import guide as guides
@@ -67,9 +68,12 @@ def alarms(own: GatewayFacts, peer: GatewayFacts | None, unseen: str, now: float
     for key, facts in (("certificate", own), ("peer_certificate", peer)):
         seen = facts.certificate if facts else None
         if facts is not None and seen is not None and (severity := seen.severity(now)) is not None:
-            yield Alarm(key, severity, f"The certificate of {facts.name} {_ends(seen, now)}", _REMEDY)
+            yield Alarm(key, severity,
+                        Sentence("The certificate of %(name)s %(seen)s", name=facts.name, seen=_ends(seen, now)),
+                        _REMEDY)
     if unseen:
-        yield Alarm("certificate_unseen", "warning", f"{own.name} shows no certificate: {unseen}.",
+        yield Alarm("certificate_unseen", "warning",
+                    Sentence("%(name)s shows no certificate: %(unseen)s.", name=own.name, unseen=unseen),
                     "See whether its web server runs, and whether HSMX_CLUSTER_HTTPS names its port.")  # fmt: skip
 
 
@@ -79,7 +83,8 @@ def _ends(seen: Certificate, now: float) -> str:
     if seen.validity(now) == "expired":
         return "has expired: browsers warn of it."
     days = seen.days_left(now)
-    return "expires today." if days == 0 else f"expires in {days} day{'s' if days != 1 else ''}."
+    return "expires today." if days == 0 else Sentence("expires in %(days)s day%(value)s.",
+                                                       days=days, value="s" if days != 1 else "")
 
 
 def status(
@@ -288,7 +293,9 @@ class RenewalManager(Manager):
     def _keep(self, guide: Guide) -> None:
         self._cluster.store.set_guide(guide)
         kind, text = ("renewal_ended", "ended") if guide.ended_at else ("renewal_begun", "begun")
-        self._cluster.store.record(kind, "info", f"{TITLES[guide.kind]}: {text} on {guide.by}.")
+        self._cluster.store.record(kind, "info",
+                                   Sentence("%(titles)s: %(text)s on %(by)s.",
+                                            titles=TITLES[guide.kind], text=text, by=guide.by))
         self._soon(JOB)
 
     # -- verbs ------------------------------------------------------------------------------------------------
@@ -312,10 +319,9 @@ class RenewalManager(Manager):
         self._look()
         theirs, own = self._ask(looks=True), self.own()
         if kind == "certificate" and (unstated := [gateway.name for gateway in (own, theirs) if not gateway.https]):
-            raise RequestRefused(
-                f"Which certificate {' and '.join(unstated)} shows is not known: the HTTPS port is not stated there.",
-                "Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents.",
-            )
+            raise RequestRefused(Sentence("Which certificate %(unstated)s shows is not known: the HTTPS port is not "
+                                          "stated there.", unstated=" and ".join(unstated)),
+                                 "Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents.")
         active = self._active()
         if active is None:
             raise RequestRefused("No gateway is active at present.", "See the page Network / Cluster settings.")
@@ -365,10 +371,9 @@ class RenewalManager(Manager):
             target = None
         refused = next((finding for finding in self._checks(guide, target, self.own()) if finding.blocking), None)
         if refused is not None:
-            raise RequestRefused(
-                f"{TITLES[guide.kind]} is under way: {refused.text} Nothing was changed.",
-                f"{refused.remedy} Or end the renewal on its page.",
-            )
+            raise RequestRefused(Sentence("%(titles)s is under way: %(text)s Nothing was changed.",
+                                          titles=TITLES[guide.kind], text=refused.text),
+                                 Sentence("%(remedy)s Or end the renewal on its page.", remedy=refused.remedy))
 
     def _checks(self, guide: Guide, target: GatewayFacts | None, other: GatewayFacts) -> list[Finding]:
         found = list(guides.checks(guide.kind, target, other, guide.before, time.time()))

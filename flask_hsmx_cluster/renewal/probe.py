@@ -14,6 +14,7 @@ from cryptography.x509.oid import ExtensionOID, NameOID
 
 from ..errors import ClusterError
 from ..http_tls import why_failed
+from ..sentence import Sentence
 from .certificate import MOST_CHARACTERS, MOST_NAMES, Certificate
 
 #: Timeout of each socket operation.
@@ -34,7 +35,7 @@ class NotSeen(ClusterError):
 
 def look(host: str, port: int) -> Certificate:
     """Return the server's certificate, or raise :class:`NotSeen`."""
-    where = f"{host} port {port}"
+    where = Sentence("%(host)s port %(port)s", host=host, port=port)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     # Legacy TLS is safe here, since no data is sent.
@@ -48,15 +49,16 @@ def look(host: str, port: int) -> Certificate:
         ):
             content = encrypted.getpeercert(binary_form=True)
     except ConnectionRefusedError:
-        raise NotSeen(f"{where} refuses the connection") from None
+        raise NotSeen(Sentence("%(where)s refuses the connection", where=where)) from None
     except TimeoutError:
-        raise NotSeen(f"{where} does not answer in time") from None
+        raise NotSeen(Sentence("%(where)s does not answer in time", where=where)) from None
     except ssl.SSLError as error:
-        raise NotSeen(f"{where} {why_failed(error)}") from None
+        raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=why_failed(error))) from None
     except OSError as error:
-        raise NotSeen(f"{where} cannot be reached ({error.strerror or type(error).__name__})") from None
+        raise NotSeen(Sentence("%(where)s cannot be reached (%(why)s)",
+                               where=where, why=error.strerror or type(error).__name__)) from None
     if not content:
-        raise NotSeen(f"{where} shows no certificate")
+        raise NotSeen(Sentence("%(where)s shows no certificate", where=where))
     return parse(content)
 
 
@@ -69,7 +71,7 @@ def parse(content: bytes) -> Certificate:
             int(found.not_valid_before_utc.timestamp()), int(found.not_valid_after_utc.timestamp()),
         )  # fmt: skip
     except _UNREADABLE as error:
-        raise NotSeen(f"the certificate cannot be read ({type(error).__name__})") from None
+        raise NotSeen(Sentence("the certificate cannot be read (%(name)s)", name=type(error).__name__)) from None
 
 
 def _names(found: x509.Certificate) -> tuple[str, ...]:

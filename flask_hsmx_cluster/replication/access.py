@@ -20,6 +20,7 @@ from psycopg.conninfo import make_conninfo
 
 from ..errors import RequestRefused
 from ..linux import file_io
+from ..sentence import Sentence
 from ..settings.values import Address
 from .catalog import shared_tables
 from .connections import (
@@ -76,13 +77,16 @@ def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
         try:
             address = ip_address(text)
         except ValueError:
-            raise RequestRefused(f"{text!r:.60} is no IP address.", "Give addresses of links.") from None
+            raise RequestRefused(Sentence("%(text)s is no IP address.", text=f"{text!r:.60}"),
+                                 "Give addresses of links.") from None
         scoped = isinstance(address, IPv6Address) and (address.scope_id is not None or address.ipv4_mapped is not None)
         if scoped or address.is_unspecified or address.is_multicast or address == IPv4Address("255.255.255.255"):
-            raise RequestRefused(f"{address} is not the address of one machine.", "Give addresses of links.")
+            raise RequestRefused(Sentence("%(address)s is not the address of one machine.", address=address),
+                                 "Give addresses of links.")
         found[address] = None
         if len(found) > MAX_ADDRESSES:
-            raise RequestRefused(f"More than {MAX_ADDRESSES} addresses.", "Give the addresses of the two links.")
+            raise RequestRefused(Sentence("More than %(limit)s addresses.", limit=MAX_ADDRESSES),
+                                 "Give the addresses of the two links.")
     return tuple(found)
 
 
@@ -93,7 +97,7 @@ def checked_database(name: str) -> str:
     """
     if not re.fullmatch(r"\w[\w .$-]*", name) or len(name.encode()) > 63:
         raise RequestRefused(
-            f"The database's name {name!r:.80} cannot be written into pg_hba.conf safely.",
+            Sentence("The database's name %(name)s cannot be written into pg_hba.conf safely.", name=f"{name!r:.80}"),
             "Give it a name of letters, digits, '_', '-' and '.'.",
         )
     return name
@@ -157,14 +161,15 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
         changed = new != old
         if changed:
             if not block and (wrong := _error(connection)):
-                raise RequestRefused(f"pg_hba.conf has an error: {wrong}", "Correct it, and try again.")
+                raise RequestRefused(Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
+                                     "Correct it, and try again.")
             write_file(connection, path, new)
         if wrong := _error(connection) or _difference(connection, rules):
             if changed:
                 write_file(connection, path, old)
-            raise DatabaseFailure(
-                f"PostgreSQL does not read pg_hba.conf as it was meant: {wrong}", "Nothing was changed. See the file."
-            )
+            raise DatabaseFailure(Sentence("PostgreSQL does not read pg_hba.conf as it was meant: %(wrong)s",
+                                           wrong=wrong),
+                                  "Nothing was changed. See the file.")
         reload_configuration(connection)
         return changed
     finally:
@@ -201,7 +206,7 @@ def _hba(connection: Connection) -> tuple[str, bytes]:
     path = str(fetch_one(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
-        raise RequestRefused(f"{path} does not exist.", "See PostgreSQL's setting hba_file.")
+        raise RequestRefused(Sentence("%(path)s does not exist.", path=path), "See PostgreSQL's setting hba_file.")
     return path, content
 
 
@@ -223,7 +228,7 @@ def _error(connection: Connection) -> str:
     with failures("pg_hba.conf cannot be checked"):
         row = connection.execute(
             "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number").fetchone()
-    return f"line {row[0]}: {row[1]}" if row else ""
+    return Sentence("line %(row)s: %(other_row)s", row=row[0], other_row=row[1]) if row else ""
 
 
 def _difference(connection: Connection, rules: Sequence[_Rule]) -> str:
@@ -235,7 +240,7 @@ def _difference(connection: Connection, rules: Sequence[_Rule]) -> str:
             f"ORDER BY {order} LIMIT %s", (len(rules),)).fetchall()
     for rule, row in zip(rules, rows, strict=False):
         if row != (rule.kind, list(rule.databases), [rule.role], rule.address, rule.method):
-            return f"{rule.line()!r} became {row!r:.200}"
+            return Sentence("%(line)s became %(row)s", line=repr(rule.line()), row=f"{row!r:.200}")
     return "" if len(rows) == len(rules) else "lines are missing"
 
 

@@ -12,6 +12,7 @@ from ..agent.workers import ReplicatorProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import RequestRefused
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from . import preflight
 from .scope import Scope
 
@@ -139,16 +140,18 @@ class DataChecks:
         """Process the peer's scope and alarms."""
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
-        self._differ = None if found is None else Alarm(
-            "scopes_differ", "critical", found.text, f"{self._older()} Restart its agent then. "
-            "`flask cluster coverage` shows what is declared. Tables that both share go on.")
+        self._differ = None if found is None else Alarm("scopes_differ", "critical", found.text,
+                                                        Sentence("%(older)s Restart its agent then. `flask cluster "
+                                                                 "coverage` shows what is declared. Tables that both "
+                                                                 "share go on.", older=self._older()))
         self.take_peer_alarms(facts["alarms"])
 
     def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
         """Take note of the other gateway's alarms."""
         _own, peer = self._names()
         self._peer_alarms = [
-            Alarm(f"peer_{alarm['key']}", alarm["severity"], f"{peer} tells: {alarm['text']}", alarm["remedy"])
+            Alarm(f"peer_{alarm['key']}", alarm["severity"],
+                  Sentence("%(peer)s tells: %(text)s", peer=peer, text=alarm["text"]), alarm["remedy"])
             for alarm in alarms
         ]
 
@@ -188,15 +191,19 @@ class DataChecks:
     def _present(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
         own, peer = self._names()
         if problem:
-            yield Alarm("data_problem", "critical", f"The data of {own} is not kept: {problem[0]}", problem[1])
+            yield Alarm("data_problem", "critical",
+                        Sentence("The data of %(own)s is not kept: %(problem)s", own=own, problem=problem[0]),
+                        problem[1])
             return
         role = self._cluster.role()
         findings = self._shown.get("checks", {}).get("findings", [])
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
             yield Alarm(
-                "not_following", "critical", f"{own} does not follow {peer}: {self._trouble.error}",
-                self._trouble.remedy or "It is tried again by itself; see whether PostgreSQL runs on both gateways.")
+                "not_following", "critical",
+                Sentence("%(own)s does not follow %(peer)s: %(error)s", own=own, peer=peer, error=self._trouble.error),
+                self._trouble.remedy or "It is tried again by itself; see whether PostgreSQL runs on both gateways.",
+            )
         if self._watch.stopped:
             yield self._stopped(own, peer, findings)
         yield from _by_key(findings, own)
@@ -207,19 +214,23 @@ class DataChecks:
     def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
         """Say why nothing is applied: PostgreSQL's own words, and the difference that explains them."""
         if not self._watch.failing:
-            return Alarm(
-                "apply_stopped", "critical", f"{own} gets no changes from {peer}: no worker of PostgreSQL follows it.",
-                f"See whether PostgreSQL runs on {peer}, then the cables of the links; {peer} keeps the changes.")
+            return Alarm("apply_stopped", "critical",
+                         Sentence("%(own)s gets no changes from %(peer)s: no worker of PostgreSQL follows it.",
+                                  own=own, peer=peer),
+                         Sentence("See whether PostgreSQL runs on %(peer)s, then the cables of the links; %(peer)s "
+                                  "keeps the changes.", peer=peer))
         words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
-        reason = f" {because[0]['text']}" if because else ""
-        logged = f" PostgreSQL says: {words}." if words else ""
+        reason = Sentence(" %(text)s", text=because[0]["text"]) if because else ""
+        logged = Sentence(" PostgreSQL says: %(words)s.", words=words) if words else ""
         return Alarm(
             "apply_stopped", "critical",
-            f"{own} cannot store what comes from {peer}, and falls behind. {peer} keeps it for {own}.{logged}{reason}",
-            because[0]["remedy"] if because else
-            remedy or f"Read the log of PostgreSQL on {own}: its newest ERROR tells why.")
+            Sentence("%(own)s cannot store what comes from %(peer)s, and falls behind. %(peer)s keeps it for "
+                     "%(own)s.%(logged)s%(reason)s", own=own, peer=peer, logged=logged, reason=reason),
+            because[0]["remedy"] if because
+            else remedy or Sentence("Read the log of PostgreSQL on %(own)s: its newest ERROR tells why.", own=own),
+        )
 
     def _names(self) -> tuple[str, str]:
         cluster = self._cluster
@@ -233,9 +244,11 @@ class DataChecks:
         facts, own = self._cluster.store.peer(), self._cluster.config.firmware_version
         peer = facts.firmware if facts else ""
         if not peer or peer == own:
-            return f"Both run firmware {own}: one was configured otherwise, or its agent still runs the former one."
+            return Sentence("Both run firmware %(own)s: one was configured otherwise, or its agent still runs the "
+                            "former one.", own=own)
         older = own_name if _version(own) < _version(peer) else peer_name
-        return f"Upgrade {older}: {own_name} runs firmware {own}, {peer_name} runs {peer}."
+        return Sentence("Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
+                        older=older, own_name=own_name, own=own, peer_name=peer_name, peer=peer)
 
 
 def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:

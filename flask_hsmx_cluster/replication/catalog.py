@@ -16,6 +16,7 @@ from typing import ClassVar, Final
 from psycopg import sql
 
 from ..errors import ClusterError
+from ..sentence import Sentence
 from .connections import Connection
 from .scope import Scope, TableScope, condition_columns
 
@@ -346,9 +347,11 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
     for remote in tables:
         here = found.get((remote.schema, remote.name))
         if here is None:
-            raise SchemaMismatch(f"The table {remote} is missing here.", remedy)
+            raise SchemaMismatch(Sentence("The table %(remote)s is missing here.", remote=remote), remedy)
         if missing := [column for column in remote.columns if column not in here.columns]:
-            raise SchemaMismatch(f"The table {remote} has no column {', '.join(missing)} here.", remedy)
+            raise SchemaMismatch(Sentence("The table %(remote)s has no column %(missing)s here.",
+                                          remote=remote, missing=", ".join(missing)),
+                                 remedy)
     return found
 
 

@@ -15,6 +15,7 @@ from psycopg import sql
 
 from ..errors import ClusterError, Finding, blocking_first
 from ..logs import Trouble
+from ..sentence import Sentence
 from . import access, requirements, subscriptions, table_checks
 from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
 from .connections import Connection, connect, failure_in, failures, fetch_one, remedy_for
@@ -187,10 +188,10 @@ def _being_copied(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.TAKES:
         for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
-                yield Finding(
-                    "table_copying",
-                    f"The new table {'.'.join(name)} is not copied yet: a fail-over would miss its rows.",
-                    "Wait for the end of the copy. If it fails, another alarm tells why.", blocking=False)
+                yield Finding("table_copying",
+                              Sentence("The new table %(name)s is not copied yet: a fail-over would miss its rows.",
+                                       name=".".join(name)),
+                              "Wait for the end of the copy. If it fails, another alarm tells why.", blocking=False)
 
 
 def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
@@ -198,9 +199,10 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
     for table in declared.shared():
         found = present.find(table.schema, table.table)
         if found and (missing := [column for column in table.columns if column not in found.columns]):
-            yield Finding(
-                "column_missing", f"The table {table.name} is declared with {', '.join(missing)}, and lacks that.",
-                "Run the firmware's migration on this gateway (for example: flask db upgrade).")
+            yield Finding("column_missing",
+                          Sentence("The table %(name)s is declared with %(missing)s, and lacks that.",
+                                   name=table.name, missing=", ".join(missing)),
+                          "Run the firmware's migration on this gateway (for example: flask db upgrade).")
 
 
 # Disk space --------------------------------------------------------------------------------------------------------
@@ -222,26 +224,32 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
     :param most: ``max_slot_wal_keep_size``, bytes.
     """
     if status == "lost":
-        return Finding(
-            "wal_kept", f"The changes kept for {peer_name} have grown past the bound and are gone.",
-            f"Bring {peer_name} back: its tables are then compared and filled anew by themselves.")
+        return Finding("wal_kept",
+                       Sentence("The changes kept for %(peer_name)s have grown past the bound and are gone.",
+                                peer_name=peer_name),
+                       Sentence("Bring %(peer_name)s back: its tables are then compared and filled anew by themselves.",
+                                peer_name=peer_name))
     if left is None or most <= 0:
         return None
     used = 1 - max(0, left) / most
     if used < WAL_WARNING:
         return None
-    return Finding(
-        "wal_kept", f"{used:.0%} of the {most // 10**6} MB of changes that may be kept for {peer_name} are used.",
-        f"Bring {peer_name} back soon: past the bound it must be filled anew. max_slot_wal_keep_size is the bound.",
-        blocking=used >= WAL_CRITICAL)
+    return Finding("wal_kept",
+                   Sentence("%(used)s of the %(mb)s MB of changes that may be kept for %(peer_name)s are used.",
+                            used=f"{used:.0%}", mb=most // 10 ** 6, peer_name=peer_name),
+                   Sentence("Bring %(peer_name)s back soon: past the bound it must be filled anew. "
+                            "max_slot_wal_keep_size is the bound.", peer_name=peer_name),
+                   blocking=used >= WAL_CRITICAL)
 
 
 def _disk(connection: Connection) -> Iterator[Finding]:
     found = table_checks.disk(connection)
     if found is not None and found[0] < max(DISK_LEAST, DISK_PART * found[1]):
         yield Finding(
-            "database_disk", f"Only {found[0] // 10**6} MB are free on the disk of this gateway's database.",
-            "Free some space: a full disk stops PostgreSQL. The log kept for an absent gateway is there, too.")
+            "database_disk",
+            Sentence("Only %(mb)s MB are free on the disk of this gateway's database.", mb=found[0] // 10 ** 6),
+            "Free some space: a full disk stops PostgreSQL. The log kept for an absent gateway is there, too.",
+        )
 
 
 # Why a worker ended --------------------------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ..errors import ClusterError, RequestRefused
+from ..sentence import Sentence
 from .names import AGENT_ROLE
 
 _MIGRATE: Final = "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
@@ -275,7 +276,8 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     if content is None:
         return None
     if len(content) > MAX_BYTES:
-        raise RequestRefused(f"{path} is larger than {MAX_BYTES} bytes.", "See what is in it.")
+        raise RequestRefused(Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_BYTES),
+                             "See what is in it.")
     return bytes(content)
 
 
@@ -289,9 +291,11 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
     :raises RequestRefused: the path is invalid, or the content is too large.
     """
     if not path.startswith("/") or not path.isprintable():
-        raise RequestRefused(f"{path!r:.100} is no absolute path.", "See PostgreSQL's settings.")
+        raise RequestRefused(Sentence("%(path)s is no absolute path.", path=f"{path!r:.100}"),
+                             "See PostgreSQL's settings.")
     if len(content) > MAX_BYTES:
-        raise RequestRefused(f"{path} would be larger than {MAX_BYTES} bytes.", "See what is in it.")
+        raise RequestRefused(Sentence("%(path)s would be larger than %(limit)s bytes.", path=path, limit=MAX_BYTES),
+                             "See what is in it.")
     program = shlex.join(["sh", "-euc", _WRITE, "sh", path, sha256(content).hexdigest()])
     with failures(f"PostgreSQL cannot write {path}"), connection.transaction():
         connection.execute("CREATE TEMPORARY TABLE hsmx_cluster_file (content bytea) ON COMMIT DROP")

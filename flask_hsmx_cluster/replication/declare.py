@@ -15,6 +15,7 @@ from sqlalchemy.dialects import postgresql
 from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ..errors import ConfigError, Finding
+from ..sentence import Sentence
 from .rules import NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
 from .scope import Scope, TableScope, condition_columns
 
@@ -200,11 +201,12 @@ def _second_database(
         for table in metadata.tables.values():
             found, why = _resolve(table, left.pop(name_of(table), None), rules)
             if isinstance(found, Shared):
-                yield Finding(
-                    "second_database",
-                    f"Table {name_of(table)} is in the database of the bind {bind!r:.80}. Only one database is "
-                    "replicated: its rows would be missing after a fail-over.",
-                    "Move it into the shared database, or declare it local.", name_of(table), why != NOT_DECLARED)
+                yield Finding("second_database",
+                              Sentence("Table %(table)s is in the database of the bind %(bind)s. Only one database is "
+                                       "replicated: its rows would be missing after a fail-over.",
+                                       table=name_of(table), bind=f"{bind!r:.80}"),
+                              "Move it into the shared database, or declare it local.", name_of(table),
+                              why != NOT_DECLARED)
 
 
 def _unknown_table(name: str, found: Shared | Local) -> TableScope:
@@ -248,10 +250,10 @@ def _identifies(index: Index) -> bool:
 
 def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:
     if not found.key:
-        yield Finding(
-            "no_primary_key",
-            f"Table {name_of(table)} has no primary key. The passive gateway may read the whole table for each row "
-            "that is updated or deleted.", "Give it a primary key if it grows large.", found.name, blocking=False)
+        yield Finding("no_primary_key",
+                      Sentence("Table %(table)s has no primary key. The passive gateway may read the whole table for "
+                               "each row that is updated or deleted.", table=name_of(table)),
+                      "Give it a primary key if it grows large.", found.name, blocking=False)
     if found.key == tuple(column.name for column in table.primary_key):
         return
     if frozenset(found.key) not in _unique_sets(table, plain=True):
@@ -318,11 +320,12 @@ def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
                 table, "rows", f"({', '.join(sorted(names))}) is unique and numbered by each gateway: a shared row "
                 "would meet a local one of the same number, and stop the replication.",
                 f"Add {', '.join(sorted(filtered - names))} to that key, or declare the numbered column local.")
-        yield Finding(
-            "unique_rows",
-            f"Table {name_of(table)}: ({', '.join(sorted(names))}) is unique over shared and local rows together. A "
-            "shared row that meets a local one of the other gateway stops the replication.",
-            f"Add {', '.join(sorted(filtered - names))} to that constraint.", found.name, blocking=False)
+        yield Finding("unique_rows",
+                      Sentence("Table %(table)s: (%(names)s) is unique over shared and local rows together. A shared "
+                               "row that meets a local one of the other gateway stops the replication.",
+                               table=name_of(table), names=", ".join(sorted(names))),
+                      Sentence("Add %(filtered)s to that constraint.", filtered=", ".join(sorted(filtered - names))),
+                      found.name, blocking=False)
 
 
 def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterator[Finding]:
@@ -337,11 +340,11 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
         field, names = f"{found.name}.{columns[0]}", ", ".join(columns)
         if found.kind == "local":
             if other.kind != "local":
-                yield Finding(
-                    "reference_from_local",
-                    f"Table {name_of(table)}, {names}: local rows refer to rows of {other.name}, which is shared. "
-                    "Where the other gateway deletes such a row, the reference stays and points at nothing.",
-                    "Look for such rows when you read the table.", field, blocking=False)
+                yield Finding("reference_from_local",
+                              Sentence("Table %(table)s, %(names)s: local rows refer to rows of %(name)s, which is "
+                                       "shared. Where the other gateway deletes such a row, the reference stays and "
+                                       "points at nothing.", table=name_of(table), names=names, name=other.name),
+                              "Look for such rows when you read the table.", field, blocking=False)
         elif other.kind == "local":
             raise _refuse(table, names, f"shared rows refer to {other.name}, which is local: on the other gateway they "
                           "would point at nothing, or at something else.",
@@ -351,17 +354,17 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
             raise _refuse(table, names, f"shared rows refer to a local number of {other.name}.",
                           "Refer to its shared key.")
         elif other.rows and not _same_rows(constraint, found, other):
-            yield Finding(
-                "reference_to_rows",
-                f"Table {name_of(table)}, {names}: refers to {other.name}, of which only some rows are shared "
-                f"({other.rows}). A reference to a local row points at nothing on the other gateway.",
-                "Refer to shared rows only, or share the same rows of this table.", field, blocking=False)
+            yield Finding("reference_to_rows",
+                          Sentence("Table %(table)s, %(names)s: refers to %(name)s, of which only some rows are "
+                                   "shared (%(rows)s). A reference to a local row points at nothing on the other "
+                                   "gateway.", table=name_of(table), names=names, name=other.name, rows=other.rows),
+                          "Refer to shared rows only, or share the same rows of this table.", field, blocking=False)
         elif other.kind == "bulk" and found.kind == "shared":
-            yield Finding(
-                "reference_to_bulk",
-                f"Table {name_of(table)}, {names}: refers to {other.name}, which is bulk and may lag behind. After a "
-                "fail-over the row referred to may be missing.",
-                "Share both alike.", field, blocking=False)
+            yield Finding("reference_to_bulk",
+                          Sentence("Table %(table)s, %(names)s: refers to %(name)s, which is bulk and may lag behind. "
+                                   "After a fail-over the row referred to may be missing.",
+                                   table=name_of(table), names=names, name=other.name),
+                          "Share both alike.", field, blocking=False)
 
 
 def _same_rows(constraint: ForeignKeyConstraint, found: TableScope, other: TableScope) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..decision.events import Severity
+from ..sentence import Sentence
 
 #: Tables that an event names.
 TABLES_NAMED = 20
@@ -36,16 +37,20 @@ def news(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEve
 def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
     was, is_now = _copy(before), _copy(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
-        yield DataEvent("copy_begun", "info", f"The first copy of {peer}'s data has begun")
+        yield DataEvent("copy_begun", "info", Sentence("The first copy of %(peer)s's data has begun", peer=peer))
     if is_now == "done" != was:
-        figures = (f"{now['total']:,} rows",) if now.get("total") else ()
-        yield DataEvent("copy_done", "info", f"The first copy is complete: this gateway follows {peer}", figures)
+        figures = (Sentence("%(total)s rows", total=f"{now['total']:,}"),) if now.get("total") else ()
+        yield DataEvent("copy_done", "info",
+                        Sentence("The first copy is complete: this gateway follows %(peer)s", peer=peer), figures)
     if now["error"] and now["error"] != before["error"]:
-        yield DataEvent("follow_failed", "warning", f"This gateway cannot follow {peer} yet", (now["error"],))
+        yield DataEvent("follow_failed", "warning", Sentence("This gateway cannot follow %(peer)s yet", peer=peer),
+                        (now["error"],))
     rejoined = now.get("rejoined")
     if rejoined and rejoined != before.get("rejoined"):
-        yield DataEvent("rejoined", "info", f"This gateway follows {peer} again, after {rejoined['seconds']:.1f} s",
-                   tuple(_figures(rejoined)))  # fmt: skip
+        yield DataEvent("rejoined", "info",
+                        Sentence("This gateway follows %(peer)s again, after %(seconds)s s",
+                                 peer=peer, seconds=f"{rejoined['seconds']:.1f}"),
+                        tuple(_figures(rejoined)))  # fmt: skip
 
 
 def _copy(following: dict[str, Any]) -> str:
@@ -67,9 +72,11 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
-        count = "1 change" if more == 1 else f"{more:,} changes"
-        yield DataEvent("quarantined", "warning", f"{count} that {peer} never had went to quarantine on this gateway",
-                   (f"{now['quarantined']:,} wait there now",))  # fmt: skip
+        count = "1 change" if more == 1 else Sentence("%(more)s changes", more=f"{more:,}")
+        yield DataEvent("quarantined", "warning",
+                        Sentence("%(count)s that %(peer)s never had went to quarantine on this gateway",
+                                 count=count, peer=peer),
+                        (Sentence("%(quarantined)s wait there now", quarantined=f"{now['quarantined']:,}"),))
 
 
 def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
@@ -80,12 +87,24 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         yield DataEvent("verify_failed", "warning", "The data of both gateways could not be compared", (now["error"],))
     elif result["equal"]:
         count = sum(table["rows"] for table in result["tables"])
-        yield DataEvent("verified", "info", f"This gateway has the same data as {peer}",
-                   (f"{count:,} rows in {len(result['tables'])} tables, {result['seconds']:.1f} s",))  # fmt: skip
+        yield DataEvent(
+            "verified",
+            "info",
+            Sentence("This gateway has the same data as %(peer)s", peer=peer),
+            (
+                Sentence(
+                    "%(count)s rows in %(tables)s tables, %(seconds)s s",
+                    count=f"{count:,}",
+                    tables=len(result["tables"]),
+                    seconds=f"{result['seconds']:.1f}",
+                ),
+            ),
+        )
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
-        yield DataEvent("verify_differs", "critical", f"This gateway's data differs from {peer}'s",
-                   tuple(_differences(differing)))
+        yield DataEvent("verify_differs", "critical",
+                        Sentence("This gateway's data differs from %(peer)s's", peer=peer),
+                        tuple(_differences(differing)))
 
 
 def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:

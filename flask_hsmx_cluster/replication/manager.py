@@ -20,6 +20,7 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from ..settings.model import Settings
 from . import peer_replies, preflight
 from .alarms import DataChecks
@@ -349,9 +350,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         following = status.get("following", {})
         why = status["problem"] or following.get("error") or following.get("step") or "nothing was copied yet"
         return [Finding(
-            "not_following", f"The data of the other gateway is not replicated to this one yet: {why}",
+            "not_following",
+            Sentence("The data of the other gateway is not replicated to this one yet: %(why)s", why=why),
             status["remedy"] or following.get("remedy") or "It is tried again by itself: see `flask cluster status`.",
-            blocking=False)]
+            blocking=False,
+        )]
 
     def check(self) -> str:
         """Check the database for effects of a migration, an operator or a full disk."""
@@ -480,11 +483,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             time.sleep(REHEARSE_EVERY_S)
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
         took = "took" if answer["confirmed"] else "was waited for in vain for"
-        raise RequestRefused(
-            f"{peer.name if peer else 'The other gateway'} confirms writes too slowly for a hand-over: the last one "
-            f"{took} {answer['took_s']:.2f} s, and for {REHEARSE_MOST_S:.0f} s none took less than {REHEARSED_S} s.",
-            "No write was refused. See whether its database follows, and repeat when it is less busy.",
-        )
+        raise RequestRefused(Sentence("%(name)s confirms writes too slowly for a hand-over: the last one %(took)s "
+                                      "%(seconds)s s, and for %(limit)s s none took less than %(rehearsed_s)s s.",
+                                      name=peer.name if peer else "The other gateway", took=took,
+                                      seconds=f"{answer['took_s']:.2f}", limit=f"{REHEARSE_MOST_S:.0f}",
+                                      rehearsed_s=REHEARSED_S),
+                             "No write was refused. See whether its database follows, and repeat when it is less busy.")
 
     # -- status and the peer's requests -------------------------------------------------------------------------
 

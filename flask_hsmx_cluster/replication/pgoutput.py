@@ -14,6 +14,7 @@ from enum import Enum
 from typing import ClassVar, Final
 
 from ..errors import ClusterError
+from ..sentence import Sentence
 
 #: PostgreSQL allows 1600 columns in a table.
 MOST_COLUMNS: Final = 1600
@@ -169,7 +170,7 @@ def lsn_to_int(text: str) -> int:
     high, slash, low = text.partition("/")
     digits = "0123456789abcdefABCDEF"
     if not (slash and 1 <= len(high) <= 8 and 1 <= len(low) <= 8 and all(c in digits for c in high + low)):
-        raise MalformedMessage(f"{text[:40]!r} is not a position in the write-ahead log")
+        raise MalformedMessage(Sentence("%(text)s is not a position in the write-ahead log", text=repr(text[:40])))
     return int(high, 16) << 32 | int(low, 16)
 
 
@@ -220,13 +221,15 @@ class Decoder:
         data = bytes(data)
         decoder = self._decoders.get(data[0])
         if decoder is None:
-            raise MalformedMessage(f"an unknown kind of message, {data[0]:#04x}")
+            raise MalformedMessage(Sentence("an unknown kind of message, %(data)s", data=f"{data[0]:#04x}"))
         try:
             return decoder(data)
         except (struct.error, IndexError):
-            raise MalformedMessage(f"a message of kind {chr(data[0])} that ends too early") from None
+            raise MalformedMessage(Sentence("a message of kind %(data)s that ends too early",
+                                            data=chr(data[0]))) from None
         except UnicodeDecodeError:
-            raise MalformedMessage(f"a message of kind {chr(data[0])} whose text is not UTF-8") from None
+            raise MalformedMessage(Sentence("a message of kind %(data)s whose text is not UTF-8",
+                                            data=chr(data[0]))) from None
 
     def decode_all(self, stream: Iterable[bytes | memoryview]) -> Iterator[AnyMessage]:
         return map(self.decode, stream)
@@ -235,7 +238,8 @@ class Decoder:
         try:
             return self._relations[relation_id]
         except KeyError:
-            raise MalformedMessage(f"a change of table {relation_id}, which was not described before") from None
+            raise MalformedMessage(Sentence("a change of table %(relation_id)s, which was not described before",
+                                            relation_id=relation_id)) from None
 
     @staticmethod
     def _begin(data: bytes) -> Begin:
@@ -262,7 +266,7 @@ class Decoder:
         table, position = _name(data, position)
         identity = chr(data[position])
         if identity not in "dnfi":
-            raise MalformedMessage(f"an unknown replica identity {identity!r}")
+            raise MalformedMessage(Sentence("an unknown replica identity %(identity)s", identity=repr(identity)))
         count = _column_count(data, position + 1)
         position += 3
         columns = []
@@ -276,7 +280,7 @@ class Decoder:
         # PostgreSQL leaves the schema out where it is pg_catalog.
         relation = Relation(relation_id, schema or "pg_catalog", table, identity, tuple(columns))
         if relation_id not in self._relations and len(self._relations) >= MOST_RELATIONS:
-            raise MalformedMessage(f"more than {MOST_RELATIONS} tables")
+            raise MalformedMessage(Sentence("more than %(limit)s tables", limit=MOST_RELATIONS))
         self._relations[relation_id] = relation
         if self._wanted is not None:
             self._counts[relation_id] = self._wanted(relation)
@@ -336,25 +340,27 @@ class Decoder:
 
 def _ends(data: bytes, position: int) -> None:
     if len(data) != position:
-        raise MalformedMessage(f"a message of kind {chr(data[0])} of {len(data)} bytes instead of {position}")
+        raise MalformedMessage(Sentence("a message of kind %(data)s of %(count)s bytes instead of %(position)s",
+                                        data=chr(data[0]), count=len(data), position=position))
 
 
 def _marks(data: bytes, position: int, allowed: bytes) -> None:
     if data[position] not in allowed:
-        raise MalformedMessage(f"a message of kind {chr(data[0])} with the row mark {data[position]:#04x}")
+        raise MalformedMessage(Sentence("a message of kind %(data)s with the row mark %(other_data)s",
+                                        data=chr(data[0]), other_data=f"{data[position]:#04x}"))
 
 
 def _name(data: bytes, position: int) -> tuple[str, int]:
     end = data.find(b"\0", position, position + MOST_NAME + 1)
     if end < 0:
-        raise MalformedMessage(f"a message of kind {chr(data[0])} with a name that does not end")
+        raise MalformedMessage(Sentence("a message of kind %(data)s with a name that does not end", data=chr(data[0])))
     return data[position:end].decode(), end + 1
 
 
 def _column_count(data: bytes, position: int) -> int:
     count: int = _U16.unpack_from(data, position)[0]
     if count > MOST_COLUMNS:
-        raise MalformedMessage(f"a row of {count} columns")
+        raise MalformedMessage(Sentence("a row of %(count)s columns", count=count))
     return count
 
 
@@ -362,7 +368,8 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMN
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
-        raise MalformedMessage(f"a row of {count} columns for {relation.table} with {len(relation.columns)}")
+        raise MalformedMessage(Sentence("a row of %(count)s columns for %(table)s with %(columns)s",
+                                        count=count, table=relation.table, columns=len(relation.columns)))
     position += 2
     total = len(data)
     values: list[Value] = []
@@ -372,7 +379,8 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMN
             start = position + 5
             position = start + int.from_bytes(data[position + 1 : start])
             if position > total or position - start > MOST_VALUE:
-                raise MalformedMessage(f"a value of {relation.table} that ends behind its message")
+                raise MalformedMessage(Sentence("a value of %(table)s that ends behind its message",
+                                                table=relation.table))
             values.append(data[start:position].decode())
         elif kind == 0x6E:  # n: NULL
             values.append(None)
@@ -381,5 +389,5 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMN
             values.append(UNCHANGED)
             position += 1
         else:
-            raise MalformedMessage(f"a value of the unknown kind {kind:#04x}")
+            raise MalformedMessage(Sentence("a value of the unknown kind %(kind)s", kind=f"{kind:#04x}"))
     return tuple(values), position

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 
 from ..errors import ClusterError, Finding
 from ..peer.http_client import PeerRoute
+from ..sentence import Sentence
 from ..settings.values import PortNumber, Text, between, matches, max_length, printable, read
 from .peer_replies import record
 from .scope import MAX_TABLES
@@ -113,21 +114,18 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
         return
     if here is None or there is None:
         unprepared, prepared = (joiner, creator) if here is None else (creator, joiner)
-        yield Finding(
-            "database_not_shared",
-            f"{prepared.name} shares its data, and the database of {unprepared.name} is not prepared for that.",
-            PREPARE.replace("on it", f"on {unprepared.name}"),
-        )
+        yield Finding("database_not_shared",
+                      Sentence("%(name)s shares its data, and the database of %(unprepared)s is not prepared for that.",
+                               name=prepared.name, unprepared=unprepared.name),
+                      PREPARE.replace("on it", f"on {unprepared.name}"))
         return
     if not here.version or not there.version:
         return  # an unreachable database is already reported
     if here.version // 10000 != there.version // 10000:
-        yield Finding(
-            "database_versions_differ",
-            f"{joiner.name} has PostgreSQL {here.version // 10000}, {creator.name} has {there.version // 10000}.",
-            "They work together; bring both to the same version soon.",
-            blocking=False,
-        )
+        yield Finding("database_versions_differ",
+                      Sentence("%(name)s has PostgreSQL %(version)s, %(creator)s has %(there)s.", name=joiner.name,
+                               version=here.version // 10000, creator=creator.name, there=there.version // 10000),
+                      "They work together; bring both to the same version soon.", blocking=False)
     yield from check_scopes(joiner.name, _declared(here), creator.name, _declared(there))
     yield from _space(joiner.name, here, there)
 
@@ -144,11 +142,11 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
     if otherwise := {name for name in own.keys() & peer.keys() if own[name] != peer[name]}:
         words.append(f"they declare {listed(otherwise)} differently")
     if found := "; ".join(filter(None, words)):
-        yield Finding(
-            "scopes_differ",
-            f"{own_name} and {peer_name} do not share the same tables: {found}.",
-            "Bring both to the same firmware and restart their agents; `flask cluster coverage` shows what is shared.",
-        )
+        yield Finding("scopes_differ",
+                      Sentence("%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
+                               own_name=own_name, peer_name=peer_name, found=found),
+                      "Bring both to the same firmware and restart their agents; `flask cluster coverage` shows what "
+                      "is shared.")
 
 
 def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
@@ -171,13 +169,13 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
     """Probe the peer's PostgreSQL over each link. It answers although it accepts no login yet."""
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
-            yield Finding(
-                "database_unreachable",
-                f"The database of {name} cannot be reached at {route.remote}, TCP port {port}, over the {kind} link: "
-                f"{why}.",
-                f"Let {route.local} reach TCP port {port} in the firewall of {name}; `flask cluster database prepare "
-                f"--listen {route.remote}` lets PostgreSQL listen there.",
-            )
+            yield Finding("database_unreachable",
+                          Sentence("The database of %(name)s cannot be reached at %(remote)s, TCP port %(port)s, over "
+                                   "the %(kind)s link: %(why)s.",
+                                   name=name, remote=route.remote, port=port, kind=kind, why=why),
+                          Sentence("Let %(local)s reach TCP port %(port)s in the firewall of %(name)s; `flask cluster "
+                                   "database prepare --listen %(remote)s` lets PostgreSQL listen there.",
+                                   local=route.local, port=port, name=name, remote=route.remote))
 
 
 def listed(names: Sequence[str] | set[str]) -> str:
@@ -201,12 +199,11 @@ def _space(name: str, here: DatabaseFacts, there: DatabaseFacts) -> Iterator[Fin
     """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
     needed = 2 * there.shared_bytes + here.shared_bytes + SPARE_BYTES
     if here.free_bytes is not None and here.free_bytes < needed:
-        yield Finding(
-            "database_space",
-            f"{name} has {_megabytes(here.free_bytes)} free for its database, and the first copy may take "
-            f"{_megabytes(needed)}.",
-            f"Free some space on {name}, or give its PostgreSQL a larger disk.",
-        )
+        yield Finding("database_space",
+                      Sentence("%(name)s has %(free_bytes)s free for its database, and the first copy may take "
+                               "%(needed)s.",
+                               name=name, free_bytes=_megabytes(here.free_bytes), needed=_megabytes(needed)),
+                      Sentence("Free some space on %(name)s, or give its PostgreSQL a larger disk.", name=name))
 
 
 def _megabytes(size: int) -> str:

@@ -25,6 +25,7 @@ from uuid import uuid4
 import psycopg
 from psycopg import sql
 
+from ..sentence import Sentence
 from . import subscriptions, timelines
 from .catalog import Name, SchemaMismatch, SharedTable, shared_tables
 from .connections import (
@@ -273,7 +274,7 @@ class _Rejoin:
             "SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")} & ours
         if lacking := dirty - set(tables):
             raise SchemaMismatch(
-                f"The active gateway does not share the table {'.'.join(min(lacking))}.",
+                Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
                 "Bring both gateways to the same version of the software.",
             )
         way: Way = "resume"
@@ -390,7 +391,7 @@ class _Rejoin:
         while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
-                    f"The slot {slot} of the active gateway is in use by another connection.",
+                    Sentence("The slot %(slot)s of the active gateway is in use by another connection.", slot=slot),
                     "See pg_stat_replication there for who follows it.",
                 )
             time.sleep(0.05)

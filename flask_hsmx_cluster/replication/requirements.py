@@ -10,6 +10,7 @@ from ipaddress import IPv4Address
 from typing import Any, Final
 
 from ..errors import Finding, blocking_first
+from ..sentence import Sentence
 from ..settings.values import Address
 from . import table_checks
 from .access import checked_addresses, present_access
@@ -180,17 +181,20 @@ def check_server(connection: Connection) -> Iterator[Finding]:
     with failures("PostgreSQL cannot be asked what it is"):
         name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
-            yield Finding("database_kind", f"The database is not PostgreSQL but {name[:60]!r}.", "Use PostgreSQL.")
+            yield Finding("database_kind",
+                          Sentence("The database is not PostgreSQL but %(name)s.", name=repr(name[:60])),
+                          "Use PostgreSQL.")
             return
         if connection.info.server_version < LEAST_VERSION * 10000:
-            yield Finding("database_version", f"The database is {' '.join(name.split()[:2])}.",
-                          f"Upgrade it to PostgreSQL {LEAST_VERSION} or newer.")
+            yield Finding("database_version", Sentence("The database is %(split)s.", split=" ".join(name.split()[:2])),
+                          Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=LEAST_VERSION))
             return
         if fetch_one(connection, "SELECT pg_is_in_recovery()"):
             yield Finding("database_standby", "The database is a read-only copy of another one.",
                           "Give each gateway a PostgreSQL server of its own.")
         if not fetch_one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
-            yield Finding("database_not_superuser", f"The role {connection.info.user} may not look at everything.",
+            yield Finding("database_not_superuser",
+                          Sentence("The role %(user)s may not look at everything.", user=connection.info.user),
                           "Connect as a superuser.")
 
 
@@ -202,10 +206,13 @@ def _settings(connection: Connection) -> Iterator[Finding]:
         if found == "waits":
             waiting.append(setting.name)
         elif found == "wrong":
-            yield Finding("database_setting", f"{setting.name} is {present.get(setting.name, ('unknown', ''))[0]!r}.",
-                          f"It must be {setting.value}. {PREPARE}")
+            yield Finding("database_setting",
+                          Sentence("%(name)s is %(present)s.",
+                                   name=setting.name, present=repr(present.get(setting.name, ("unknown", ""))[0])),
+                          Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE))
     if waiting:
-        yield Finding("database_restart", f"PostgreSQL must be restarted for {', '.join(waiting)}.",
+        yield Finding("database_restart",
+                      Sentence("PostgreSQL must be restarted for %(waiting)s.", waiting=", ".join(waiting)),
                       "Restart it, for example: systemctl restart postgresql")
 
 
@@ -213,9 +220,12 @@ def durability(connection: Connection) -> Iterator[Finding]:
     """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
         if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
-            yield Finding(
-                "database_durability", f"{name} is off: a power failure may lose acknowledged writes, or the database.",
-                f"As the user postgres: ALTER SYSTEM SET {name} = on; then SELECT pg_reload_conf()", blocking=blocking)
+            yield Finding("database_durability",
+                          Sentence("%(name)s is off: a power failure may lose acknowledged writes, or the database.",
+                                   name=name),
+                          Sentence("As the user postgres: ALTER SYSTEM SET %(name)s = on; then SELECT pg_reload_conf()",
+                                   name=name),
+                          blocking=blocking)
 
 
 def _encoding(connection: Connection) -> Iterator[Finding]:
@@ -233,17 +243,22 @@ def _roles(connection: Connection) -> Iterator[Finding]:
             "SELECT rolname, rolsuper, rolreplication, rolbypassrls, rolcreaterole OR rolcreatedb FROM pg_roles "
             "WHERE rolname = ANY(%s) AND rolcanlogin", ([AGENT_ROLE, PEER_ROLE, APPLY_ROLE],))}
     if not roles.get(AGENT_ROLE, [False])[0]:
-        yield Finding("database_role", f"There is no superuser {AGENT_ROLE}.", PREPARE)
+        yield Finding("database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE),
+                      PREPARE)
     for role, purpose, rights in (
         (PEER_ROLE, "replicate", [False, True, True, False]),
         (APPLY_ROLE, "apply what the other gateway has written", [False, False, True, False]),
     ):
         if role not in roles:
-            yield Finding("database_role", f"There is no role {role}.", PREPARE)
+            yield Finding("database_role", Sentence("There is no role %(role)s.", role=role), PREPARE)
         elif roles[role] != rights:
-            yield Finding("database_role", f"The role {role} may do more, or less, than {purpose}.", PREPARE)
+            yield Finding("database_role",
+                          Sentence("The role %(role)s may do more, or less, than %(purpose)s.",
+                                   role=role, purpose=purpose),
+                          PREPARE)
     for role, name in missing_role_settings(connection):
-        yield Finding("database_role", f"The role {role} lacks its own {name}.", PREPARE)
+        yield Finding("database_role", Sentence("The role %(role)s lacks its own %(name)s.", role=role, name=name),
+                      PREPARE)
 
 
 def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
@@ -269,9 +284,13 @@ def _access(connection: Connection) -> Iterator[Finding]:
             "auth_method = 'trust' AND type <> 'local' AND address NOT IN ('127.0.0.1', '::1', 'localhost')"
         ):
             if error:
-                yield Finding("database_access", f"pg_hba.conf, line {number}: {error}", "Correct it.")
+                yield Finding("database_access",
+                              Sentence("pg_hba.conf, line %(number)s: %(error)s", number=number, error=error),
+                              "Correct it.")
             else:
-                yield Finding("database_open", f"pg_hba.conf, line {number}: {address} needs no password ({method}).",
+                yield Finding("database_open",
+                              Sentence("pg_hba.conf, line %(number)s: %(address)s needs no password (%(method)s).",
+                                       number=number, address=address, method=method),
                               "Demand scram-sha-256 there.", blocking=False)
 
 
@@ -281,12 +300,14 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
             probe.sendall(_TLS_REQUEST)
             answer = probe.recv(1)
     except OSError as error:
-        yield Finding("database_not_listening", f"PostgreSQL does not answer on {address}: {error.strerror or error}.",
-                      f"Run `flask cluster database prepare --listen {address}` as root on this gateway, then restart "
-                      "PostgreSQL.")
+        yield Finding("database_not_listening",
+                      Sentence("PostgreSQL does not answer on %(address)s: %(why)s.",
+                               address=address, why=error.strerror or error),
+                      Sentence("Run `flask cluster database prepare --listen %(address)s` as root on this gateway, "
+                               "then restart PostgreSQL.", address=address))
         return
     if answer != b"S":
-        yield Finding("database_tls", f"PostgreSQL speaks no TLS on {address}.", PREPARE)
+        yield Finding("database_tls", Sentence("PostgreSQL speaks no TLS on %(address)s.", address=address), PREPARE)
 
 
 
@@ -332,11 +353,10 @@ def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
         setting = listening(waiting or present, [address])
         why, remedy = _NOT_LISTENING[state(setting, {setting.name: (present, waiting or "")})]
-        yield Finding(
-            "database_not_listening",
-            f"PostgreSQL does not listen on {address}, so the other gateway cannot follow this one there: {why}.",
-            remedy.format(address),
-        )
+        yield Finding("database_not_listening",
+                      Sentence("PostgreSQL does not listen on %(address)s, so the other gateway cannot follow this "
+                               "one there: %(why)s.", address=address, why=why),
+                      remedy.format(address))
 
 
 def _is_unbound(address: str, port: int) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psycopg import sql
 
+from ..sentence import Sentence
 from . import event_triggers, replica_identity, search_path
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
@@ -395,10 +396,9 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
     with failures("The cluster's tables cannot be made"), connection.transaction():
         present = version(connection)
         if present > len(STEPS):
-            raise DatabaseFailure(
-                f"The cluster's tables in the database have version {present}; this firmware knows {len(STEPS)}.",
-                "Install the newer firmware again, or leave the cluster with it first.",
-            )
+            raise DatabaseFailure(Sentence("The cluster's tables in the database have version %(present)s; this "
+                                           "firmware knows %(count)s.", present=present, count=len(STEPS)),
+                                  "Install the newer firmware again, or leave the cluster with it first.")
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_FUNCTIONS)

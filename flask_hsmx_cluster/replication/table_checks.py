@@ -10,6 +10,7 @@ from typing import Final
 from psycopg import sql
 
 from ..errors import Finding
+from ..sentence import Sentence
 from . import replica_identity, search_path
 from .catalog import Name, SharedTable, Wanted, describe, published
 from .connections import Connection, failures, fetch_one
@@ -170,11 +171,15 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
         for table in found:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
-            yield Finding(
-                "table_constraint", f"The constraint {name} of {owner} is NOT VALID: old rows may fail to be copied.",
-                f"Correct the rows that break it, then: ALTER {owner} VALIDATE CONSTRAINT {name}")
+            yield Finding("table_constraint",
+                          Sentence("The constraint %(name)s of %(owner)s is NOT VALID: old rows may fail to be copied.",
+                                   name=name, owner=owner),
+                          Sentence("Correct the rows that break it, then: ALTER %(owner)s VALIDATE CONSTRAINT %(name)s",
+                                   owner=owner, name=name))
         for name, trigger in connection.execute(_TRIGGERS, (list(relations.values()), SCHEMA)).fetchall():
-            yield Finding("table_trigger", f"On the passive gateway {name}'s trigger {trigger} would run too.",
+            yield Finding("table_trigger",
+                          Sentence("On the passive gateway %(name)s's trigger %(trigger)s would run too.",
+                                   name=name, trigger=trigger),
                           f"ALTER TABLE {name} ENABLE TRIGGER {trigger} makes it run where rows are written only.")
 
 
@@ -186,48 +191,63 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
         unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
                    if (schema, name) not in known and not isinstance(rule_for(name), Local)]
         if unknown:
-            more = f" and {len(unknown) - NAMED_MOST} more" if len(unknown) > NAMED_MOST else ""
-            yield Finding(
-                "table_unknown",
-                f"No model or declaration names {', '.join(unknown[:NAMED_MOST])}{more}: these are not replicated.",
-                "Give HSMXCluster your models (metadata=Base.metadata), or declare each: scope={'name': 'shared'} or "
-                "'local'. A materialized view is local: refresh it on both gateways.", blocking=not declared.tables)
+            more = Sentence(" and %(count)s more", count=len(unknown) - NAMED_MOST) if len(unknown) > NAMED_MOST else ""
+            yield Finding("table_unknown",
+                          Sentence("No model or declaration names %(unknown)s%(more)s: these are not replicated.",
+                                   unknown=", ".join(unknown[:NAMED_MOST]), more=more),
+                          "Give HSMXCluster your models (metadata=Base.metadata), or declare each: scope={'name': "
+                          "'shared'} or 'local'. A materialized view is local: refresh it on both gateways.",
+                          blocking=not declared.tables)
         if fetch_one(connection, _LARGE_OBJECTS):
             yield Finding("database_large_objects", "The database has large objects. They are not replicated.",
                           "Store what both gateways need in columns of the type bytea.", blocking=False)
 
 
 def _missing(connection: Connection, schema: str, name: str) -> Finding:
-    text = f"The shared table {schema}.{name} does not exist here."
+    text = Sentence("The shared table %(schema)s.%(name)s does not exist here.", schema=schema, name=name)
     remedy = "Run the firmware's migration on this gateway (for example: flask db upgrade)."
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
-        text += f" One of that name is in the schema {' and '.join(others[:NAMED_MOST])}."
-        remedy = f"State the schema in its model, or for its owner: ALTER ROLE ... SET search_path. Or: {remedy}"
+        text = Sentence("%(missing)s One of that name is in the schema %(schemas)s.",
+                        missing=text, schemas=" and ".join(others[:NAMED_MOST]))
+        remedy = Sentence("State the schema in its model, or for its owner: ALTER ROLE ... SET search_path. Or: "
+                          "%(remedy)s", remedy=remedy)
     return Finding("table_missing", text, remedy)
 
 
 def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
     name = f"{table.schema}.{table.name}"
     if unlogged := [relation for relation in table.relations if not relation.logged]:
-        yield Finding("table_kind", f"{unlogged[0].schema}.{unlogged[0].name} is no ordinary, logged table.",
-                      f"Declare {name} local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.")
+        yield Finding("table_kind",
+                      Sentence("%(schema)s.%(name)s is no ordinary, logged table.",
+                               schema=unlogged[0].schema, name=unlogged[0].name),
+                      Sentence("Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET "
+                               "LOGGED.", name=name))
         return
     if table.by_whole_row and (columns := replica_identity.left_out(connection, table)):
         yield Finding(
             "table_identity",
-            f"{name} has no usable key, and its column {columns[0]} is local, mirrored or generated: PostgreSQL cannot "
-            "replicate an UPDATE or DELETE of it.",
-            "Give it a primary key or a unique constraint that is not deferrable, over shared NOT NULL columns.")
+            Sentence("%(name)s has no usable key, and its column %(columns)s is local, mirrored or generated: "
+                     "PostgreSQL cannot replicate an UPDATE or DELETE of it.", name=name, columns=columns[0]),
+            "Give it a primary key or a unique constraint that is not deferrable, over shared NOT NULL columns.",
+        )
     for column in (table.every[shared] for shared in table.columns):
         if column.name in table.filtered_by and not column.type.portable:
-            yield Finding(
-                "table_rows", f"The shared rows of {name} are chosen by {column.name}, of the type {column.declared}. "
-                "PostgreSQL filters rows by built-in types only.", "Make it text, for example Enum(native_enum=False).")
+            yield Finding("table_rows",
+                          Sentence("The shared rows of %(name)s are chosen by %(column)s, of the type %(declared)s. "
+                                   "PostgreSQL filters rows by built-in types only.",
+                                   name=name, column=column.name, declared=column.declared),
+                          "Make it text, for example Enum(native_enum=False).")
         if column.type.holds_oids:
             yield Finding(
                 "table_large_objects",
-                f"{name}.{column.name} can refer to large objects. They are not replicated, and would be missing after "
-                "a fail-over.",
-                sql.SQL("Declare the column local, or: ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})").format(
-                    table.identifier, sql.Identifier(column.name)).as_string(connection),
-                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS))
+                Sentence(
+                    "%(name)s.%(column)s can refer to large objects. They are not replicated, and "
+                    "would be missing after a fail-over.",
+                    name=name,
+                    column=column.name,
+                ),
+                sql.SQL("Declare the column local, or: ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})")
+                .format(table.identifier, sql.Identifier(column.name))
+                .as_string(connection),
+                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS),
+            )

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 from ..errors import Finding
+from ..sentence import Sentence
 from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
@@ -94,15 +95,16 @@ def differences(
         if name in passive:
             found += _Pair(layout, passive[name], active_name, passive_name).findings()
         else:
-            found.append(Finding(
-                "schema_table_missing", f"{active_name} shares the table {name}, and {passive_name} does not have it.",
-                migrate(passive_name)))
+            found.append(Finding("schema_table_missing",
+                                 Sentence("%(active_name)s shares the table %(name)s, and %(passive_name)s does not "
+                                          "have it.", active_name=active_name, name=name, passive_name=passive_name),
+                                 migrate(passive_name)))
     return found
 
 
 def migrate(name: str) -> str:
     """Return the remedy where a gateway's tables are older than the peer's."""
-    return f"Run the firmware's migration on {name} (for example: flask db upgrade)."
+    return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
 
 
 class _Pair:
@@ -128,54 +130,57 @@ class _Pair:
 
     def _missing(self) -> Iterator[Finding]:
         if missing := [name for name in self._sent if name not in self._here]:
-            yield Finding(
-                "schema_column_missing",
-                f"The table {self._active.name} has no column {', '.join(missing)} on {self._p}; {self._a} has.",
-                migrate(self._p))
+            yield Finding("schema_column_missing",
+                          Sentence("The table %(name)s has no column %(missing)s on %(p)s; %(a)s has.",
+                                   name=self._active.name, missing=", ".join(missing), p=self._p, a=self._a),
+                          migrate(self._p))
 
     def _column(self, sent: ColumnLayout, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{sent.name}"
         if here.generated:
-            yield Finding(
-                "schema_column_differs", f"The column {name} is computed on {self._p} and stored on {self._a}.",
-                f"Bring both to the same firmware; {self._p} is migrated first.")
+            yield Finding("schema_column_differs",
+                          Sentence("The column %(name)s is computed on %(p)s and stored on %(a)s.",
+                                   name=name, p=self._p, a=self._a),
+                          Sentence("Bring both to the same firmware; %(p)s is migrated first.", p=self._p))
         elif sent.type != here.type:
             fits = fits_into(sent.type, here.type)
-            yield Finding(
-                "schema_column_differs", f"The column {name} is {here.type} on {self._p} and {sent.type} on {self._a}.",
-                f"Migrate {self._a} too: after a fail-over it could not follow." if fits else migrate(self._p),
-                blocking=not fits)
+            yield Finding("schema_column_differs",
+                          Sentence("The column %(name)s is %(type)s on %(p)s and %(sent)s on %(a)s.",
+                                   name=name, type=here.type, p=self._p, sent=sent.type, a=self._a),
+                          Sentence("Migrate %(a)s too: after a fail-over it could not follow.", a=self._a) if fits
+                          else migrate(self._p),
+                          blocking=not fits)
         if here.required and not sent.required:
-            yield Finding(
-                "schema_column_required",
-                f"The column {name} may be empty on {self._a} and not on {self._p}: the first empty one stops it.",
-                f"Migrate {self._a} too, soon.", blocking=False)
+            yield Finding("schema_column_required",
+                          Sentence("The column %(name)s may be empty on %(a)s and not on %(p)s: the first empty one "
+                                   "stops it.", name=name, a=self._a, p=self._p),
+                          Sentence("Migrate %(a)s too, soon.", a=self._a), blocking=False)
 
     def _more(self, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{here.name}"
         if here.required and not here.filled and not here.generated:
-            yield Finding(
-                "schema_column_required",
-                f"The column {name} of {self._p} may not be empty and has no default; {self._a} does not send it.",
-                "Give it a default in the database (server_default), or let it be empty.")
+            yield Finding("schema_column_required",
+                          Sentence("The column %(name)s of %(p)s may not be empty and has no default; %(a)s does not "
+                                   "send it.", name=name, p=self._p, a=self._a),
+                          "Give it a default in the database (server_default), or let it be empty.")
         elif here.filled and not here.generated and not self._active.key:
-            yield Finding(
-                "schema_column_more",
-                f"The column {name} has a default and exists on {self._p} only. The table has no key, so {self._p} "
-                "stops at the first row that is updated or deleted.", f"Migrate {self._a} too, now.")
+            yield Finding("schema_column_more",
+                          Sentence("The column %(name)s has a default and exists on %(p)s only. The table has no key, "
+                                   "so %(p)s stops at the first row that is updated or deleted.", name=name, p=self._p),
+                          Sentence("Migrate %(a)s too, now.", a=self._a))
         elif here.travels and not here.generated:
             yield Finding(
-                "schema_column_more", f"The column {name} exists on {self._p} only.",
-                f"Migrate {self._a} too: after a fail-over it could not follow.", blocking=False)
+                "schema_column_more", Sentence("The column %(name)s exists on %(p)s only.", name=name, p=self._p),
+                Sentence("Migrate %(a)s too: after a fail-over it could not follow.", a=self._a), blocking=False)
 
     def _identity(self) -> Iterator[Finding]:
         # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
             keys = [", ".join(key) or "nothing" for key in (self._active.key, self._passive.key)]
-            yield Finding(
-                "schema_key_differs",
-                f"A row of {self._active.name} is known by {keys[0]} on {self._a} and by {keys[1]} on {self._p}.",
-                f"Give both the same key; {migrate(self._p)}")
+            yield Finding("schema_key_differs",
+                          Sentence("A row of %(name)s is known by %(keys)s on %(a)s and by %(other_keys)s on %(p)s.",
+                                   name=self._active.name, keys=keys[0], a=self._a, other_keys=keys[1], p=self._p),
+                          Sentence("Give both the same key; %(p)s", p=migrate(self._p)))
 
     def _labels(self) -> Iterator[Finding]:
         here = set(self._passive.labels)
@@ -183,17 +188,18 @@ class _Pair:
         if missing := [(column, label) for column, label in self._active.labels
                        if column in enums and (column, label) not in here]:
             column, label = missing[0]
-            yield Finding(
-                "schema_column_differs",
-                f"The column {self._active.name}.{column} may be {label!r} on {self._a} and not on {self._p}.",
-                migrate(self._p))
+            yield Finding("schema_column_differs",
+                          Sentence("The column %(name)s.%(column)s may be %(label)s on %(a)s and not on %(p)s.",
+                                   name=self._active.name, column=column, label=repr(label), a=self._a, p=self._p),
+                          migrate(self._p))
 
     def _constraints(self) -> Iterator[Finding]:
         if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
-            yield Finding(
-                "schema_constraint_more",
-                f"{self._p} demands more of {self._active.name} than {self._a}: {more[0]:.120}. A row that does not "
-                "fit would stop it.", f"Migrate {self._a} too, soon.", blocking=False)
+            yield Finding("schema_constraint_more",
+                          Sentence("%(p)s demands more of %(name)s than %(a)s: %(more)s. A row that does not fit "
+                                   "would stop it.",
+                                   p=self._p, name=self._active.name, a=self._a, more=f"{more[0]:.120}"),
+                          Sentence("Migrate %(a)s too, soon.", a=self._a), blocking=False)
 
 
 def fits_into(narrow: str, wide: str) -> bool:

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from psycopg import sql
 
+from ..sentence import Sentence
 from . import subscriptions as replication_subscriptions
 from .catalog import SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, failures, fetch_one
@@ -247,7 +248,9 @@ class _Comparison:
         while (lacking := fetch_one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
             if time.monotonic() > deadline:
                 much = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking) or "its first copy"
-                raise DatabaseFailure(f"The passive gateway is still catching up: it lacks {much}.", "Repeat it later.")
+                raise DatabaseFailure(Sentence("The passive gateway is still catching up: it lacks %(much)s.",
+                                               much=much),
+                                      "Repeat it later.")
             time.sleep(0.005)
 
 

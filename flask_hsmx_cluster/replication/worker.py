@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ClusterError, Finding, RequestRefused
+from ..sentence import Sentence
 from ..worker import AgentSocket, lines_to_agent
 from . import (
     access,
@@ -281,7 +282,7 @@ class Replicator:
             try:
                 fork = promotion.promote(connection, sequences, term, until_s, self._applied)
             except DatabaseFailure as error:
-                text = f"Shared data is read-only on the active gateway. {error.message}"
+                text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
                 raise
             self._applied, self._given_up, self._read_only = {}, False, []
@@ -521,7 +522,8 @@ class ReplicationWorker:
         try:
             age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - message["at"]
             if age_s > message.get("within_s", STALE_S) and verb not in ALWAYS:
-                raise RequestRefused(f"The database stood still for {age_s:.1f} s: what was asked for is out of date.")
+                raise RequestRefused(Sentence("The database stood still for %(seconds)s s: what was asked for is out "
+                                              "of date.", seconds=f"{age_s:.1f}"))
             with failures("PostgreSQL failed"):
                 result = self._verbs[verb](**message["arguments"])
         except ClusterError as error:

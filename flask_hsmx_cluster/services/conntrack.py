@@ -24,6 +24,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux import nftables
 from ..logs import Trouble
+from ..sentence import Sentence
 from ..settings.values import Address
 from .conntrackd_config import (
     HELD_S,
@@ -212,7 +213,8 @@ class ConnectionTracking:
         """
         alarms, problem = [], self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
-            text = f"conntrackd does not run ({problem.message}): guests' connections break at a fail-over."
+            text: str = Sentence("conntrackd does not run (%(why)s): guests' connections break at a fail-over.",
+                                 why=problem.message)
             alarms.append(Alarm("conntrack", "warning", text, problem.remedy))
         elif state == "running" and self._no_events:
             text = "The kernel reports no connections to conntrackd: guests' connections break at a fail-over."
@@ -282,8 +284,9 @@ class ConnectionTracking:
             return
         said = _end_of(self._setup.output).strip().splitlines()
         self._ready, self._entries = False, {}
-        why = _HEAD.sub("", said[-1])[-200:] if said else f"it ended with {code}"
-        remedy = f"It is started again automatically. Its messages are in {self._setup.output}."
+        why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it ended with %(code)s", code=code)
+        remedy = Sentence("It is started again automatically. Its messages are in %(output)s.",
+                          output=self._setup.output)
         self._failed(now_s, ClusterError("it did not answer" if self._hung else why, remedy))
         self._let_pass()
 
@@ -398,7 +401,8 @@ class ConnectionTracking:
                 raise
             self._hung = True
             self._process.kill()
-            raise ClusterError(f"conntrackd does not answer and is started again: {error.message}") from None
+            raise ClusterError(Sentence("conntrackd does not answer and is started again: %(why)s",
+                                        why=error.message)) from None
 
     def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:
         assert self._setup is not None

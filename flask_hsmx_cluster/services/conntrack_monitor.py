@@ -17,6 +17,7 @@ from ..errors import ClusterError, RequestRefused
 from ..firewall.rules import CONNTRACKD
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from .participant_config import CABLES
 
 LOOK_EVERY_S = 5.0
@@ -58,16 +59,22 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
 
     :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
-    remedy = f"Open {CONNTRACKD}/udp between the gateways on the sync and the backup link, in both directions."
+    remedy = Sentence("Open %(conntrackd)s/udp between the gateways on the sync and the backup link, in both "
+                      "directions.", conntrackd=CONNTRACKD)
     if there is not None and not there.runs:
-        return Alarm("conntrack_sync", "warning", f"conntrackd does not run on {peer}: {_BREAK}",
-                     f"Run `flask cluster services` on {peer}. Is conntrackd installed and switched on?")  # fmt: skip
+        return Alarm("conntrack_sync", "warning",
+                     Sentence("conntrackd does not run on %(peer)s: %(value)s", peer=peer, value=_BREAK),
+                     Sentence("Run `flask cluster services` on %(peer)s. Is conntrackd installed and switched on?",
+                              peer=peer))  # fmt: skip
     ways = [(f"from {peer} to {name}", here), (f"from {name} to {peer}", there or ConntrackReport())]
     if lost := [way for way, report in ways if not report.hears]:
-        text = f"conntrackd's messages {' and '.join(lost)} do not arrive: {_BREAK}"
-        return Alarm("conntrack_sync", "warning", text, remedy if there else f"{remedy} Does it run on {peer}?")
+        text = Sentence("conntrackd's messages %(lost)s do not arrive: %(value)s",
+                        lost=" and ".join(lost), value=_BREAK)
+        return Alarm("conntrack_sync", "warning", text,
+                     remedy if there else Sentence("%(remedy)s Does it run on %(peer)s?", remedy=remedy, peer=peer))
     if there and (blocked := [f"on the {kind} link {way}" for way, report in ways for kind in report.blocked]):
-        text = f"conntrackd is blocked {' and '.join(blocked)}: guests' connections depend on the other link."
+        text = Sentence("conntrackd is blocked %(blocked)s: guests' connections depend on the other link.",
+                        blocked=" and ".join(blocked))
         return Alarm("conntrack_link", "warning", text, remedy)
     return None
 

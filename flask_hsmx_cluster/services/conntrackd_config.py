@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
+from ..sentence import Sentence
 from ..settings.values import Address
 
 #: UDP port of conntrackd, its own default.
@@ -71,11 +72,12 @@ class ConntrackConfig:
         for path in (directory, program):
             if not _PATH.fullmatch(path):
                 raise ToolFailed(
-                    f"conntrackd cannot work with the path {path!r:.80}.",
+                    Sentence("conntrackd cannot work with the path %(path)s.", path=f"{path!r:.80}"),
                     "Use letters, digits, dots, hyphens and underscores in HSMX_CLUSTER_STATE_DIR.",
                 )
         if len(directory) > _SOCKET_PATH_MAX - len("/control"):
-            raise ToolFailed(f"The path {directory} is too long for conntrackd.", "Shorten HSMX_CLUSTER_STATE_DIR.")
+            raise ToolFailed(Sentence("The path %(directory)s is too long for conntrackd.", directory=directory),
+                             "Shorten HSMX_CLUSTER_STATE_DIR.")
         links = tuple(
             ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
             for link in setup["links"]

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from .config import GuestCheck, guest_check_from
 
 _DNS_PORT, _DHCP_SERVER, _DHCP_CLIENT = 53, 67, 68
@@ -66,24 +67,27 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
-        raise NotServed(f"{page} does not answer in HTTP.")
+        raise NotServed(Sentence("%(page)s does not answer in HTTP.", page=page))
     if (code := int(status[1])) >= 400 and code != 511:  # 511 asks for a login (RFC 6585)
-        raise NotServed(f"{page} answers with status {code}.")
+        raise NotServed(Sentence("%(page)s answers with status %(code)s.", page=page, code=code))
 
 
 def dns(address: str, name: str, limit_s: float) -> None:
     """Ask for the address of a name."""
-    server = f"DNS at {address}"
+    server = Sentence("DNS at %(address)s", address=address)
     with _asking(server):
         try:
             code, answers = _query(address, name, _AAAA if ":" in address else _A, limit_s)
         except TimeoutError:
             # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
             _query(address, "version.bind", _CHAOS_TXT, limit_s)
-            raise NotServed(f"{server} gets no answer for {name} from its upstream servers.", upstream=True) from None
+            raise NotServed(Sentence("%(server)s gets no answer for %(name)s from its upstream servers.",
+                                     server=server, name=name),
+                            upstream=True) from None
     if code or not answers:
         why = _DNS_ERRORS.get(code, f"code {code}") if code else "the answer is empty"
-        raise NotServed(f"{server} has no address for {name}: {why}.", upstream=True)
+        raise NotServed(Sentence("%(server)s has no address for %(name)s: %(why)s.", server=server, name=name, why=why),
+                        upstream=True)
 
 
 def dhcp(device: str, router: str, limit_s: float) -> None:
@@ -104,8 +108,8 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
                     if options.get(_DHCP_ROUTER, b"")[:4] == socket.inet_aton(router):
                         return
                     offered = True
-    problem = f"does not name {router} as the router" if offered else "offers no address"
-    raise NotServed(f"DHCP on {device} {problem}.")
+    problem = Sentence("does not name %(router)s as the router", router=router) if offered else "offers no address"
+    raise NotServed(Sentence("DHCP on %(device)s %(problem)s.", device=device, problem=problem))
 
 
 def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
@@ -113,12 +117,13 @@ def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_
     switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
     with _asking(f"Port {device}"):
         if Path("/proc/sys", switch).read_text().strip() == "0":
-            raise NotServed(f"The kernel does not forward guests' packets: {switch} is 0.")
+            raise NotServed(Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch))
     try:
         outside(targets, limit_s, source=address)
     except NotServed:
         outside(targets, limit_s)
-        raise NotServed(f"The gateway reaches the outside, but not from {address}: NAT or a route is wrong.") from None
+        raise NotServed(Sentence("The gateway reaches the outside, but not from %(address)s: NAT or a route is wrong.",
+                                 address=address)) from None
 
 
 def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = "") -> None:
@@ -129,7 +134,8 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
             return socket.create_connection((host, port), limit_s / len(targets), (source, 0)).close()
         except OSError as error:
             problems.append(f"{host} port {port}: {error.strerror or 'no answer'}")
-    raise NotServed(f"The outside cannot be reached ({'; '.join(problems)}).", upstream=True)
+    raise NotServed(Sentence("The outside cannot be reached (%(problems)s).", problems="; ".join(problems)),
+                    upstream=True)
 
 
 def answers_ping(address: str, limit_s: float) -> bool:
@@ -161,7 +167,8 @@ def _asking(whom: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise NotServed(f"{whom} does not answer: {error.strerror or 'timed out'}.") from None
+        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.",
+                                 whom=whom, why=error.strerror or "timed out")) from None
 
 
 def _datagrams(address: str) -> socket.socket:

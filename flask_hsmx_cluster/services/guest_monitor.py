@@ -15,6 +15,7 @@ from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from .config import GuestCheck
 from .participant_config import checks_that_move, stated_by
 
@@ -127,11 +128,13 @@ class GuestMonitor:
             check = self._checks[name]
             why = why_stay(check, found, theirs)
             then = f"There is no fail-over: {why}." if why else "A fail-over is tried if this lasts."
-            yield Alarm(f"guests_{name}", "critical", f"Guests are not served ({name}): {fault['problem']}",
+            yield Alarm(f"guests_{name}", "critical",
+                        Sentence("Guests are not served (%(name)s): %(problem)s", name=name, problem=fault["problem"]),
                         f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
         for name, row in self._rows(active=False).items():
             if row["standby"]["state"] == "bad":
-                text = f"This gateway could not serve guests after a fail-over ({name}): {row['standby']['problem']}"
+                text = Sentence("This gateway could not serve guests after a fail-over (%(name)s): %(problem)s",
+                                name=name, problem=row["standby"]["problem"])
                 yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
 
     def _round_s(self, name: str) -> float:

@@ -12,6 +12,7 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from .config import Check, check_from
 from .hooks import AppNotLoaded, Runner
 from .subprocesses import Program
@@ -68,7 +69,8 @@ class Checks:
         now = boot_time_s()
         return {"checks": [self._as_dict(check, now) for check in self._checks], "alarms": [
             Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning",
-                  f"Check {check.name} fails on this gateway: {found.problem}", found.remedy).as_dict()
+                  Sentence("Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem),
+                  found.remedy).as_dict()
             for check in self._checks if (found := self._found.get(check.name)) and found.problem
         ]}  # fmt: skip
 

@@ -17,6 +17,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
+from ..sentence import Sentence
 from .config import RUNNER_FD, Argv, Hook, stated_hook
 from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
@@ -131,7 +132,7 @@ class Runner:
         except TimeoutError:
             if program is not None and program.code() is not None:  # what it has forked keeps the connection open
                 raise AppNotLoaded("the process that has the app ended.", _SEE) from None
-            late = f"it was not done within {limit_s:.1f} s, and was ended."
+            late = Sentence("it was not done within %(seconds)s s, and was ended.", seconds=f"{limit_s:.1f}")
             raise CommandFailed(late, "See what it waits for.") from None
         finally:
             waiting.pop(this, None)
@@ -161,7 +162,7 @@ class Runner:
         if not self.needed or self.ready or boot_time_s() - self._gone_at < LOAD_MOST_S:
             return []
         text = "The app is not loaded: its hooks and checks are not called"
-        return [Alarm("hooks_app", "critical", text, f"{_SEE} It is tried again.")]
+        return [Alarm("hooks_app", "critical", text, Sentence("%(see)s It is tried again.", see=_SEE))]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
@@ -255,11 +256,11 @@ class Hooks:
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < SHOWN_S:
-                yield Alarm(
-                    f"hook_{hook.step}_{hook.name}", "warning",
-                    f"Hook {hook.name} ({hook.step}) failed when the role changed: {outcome.error.message}",
-                    f"{outcome.error.remedy} Shown until it works, for a day at most.",
-                )
+                yield Alarm(f"hook_{hook.step}_{hook.name}", "warning",
+                            Sentence("Hook %(name)s (%(step)s) failed when the role changed: %(why)s",
+                                     name=hook.name, step=hook.step, why=outcome.error.message),
+                            Sentence("%(remedy)s Shown until it works, for a day at most.",
+                                     remedy=outcome.error.remedy))
 
     def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
         outcome = self._outcomes.get((hook.step, hook.name))

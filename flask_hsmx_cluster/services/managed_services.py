@@ -10,6 +10,7 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from .config import Argv, Service, service_from
 from .subprocesses import CommandFailed, Program, end, end_left_behind
 
@@ -74,7 +75,7 @@ class Managed:
             if self.program is not None and code is not None:
                 self.program = None
                 end_left_behind(self.mark)  # a service that daemonises would multiply with each restart
-                why = f"it has ended with status {code}."
+                why = Sentence("it has ended with status %(code)s.", code=code)
                 self.failed(CommandFailed(why, "See the agent's log for what it said."), now)
             self.turned(self.program is not None)
         elif now - self.asked_at >= STATUS_EVERY_S:
@@ -275,17 +276,20 @@ class FirmwareServices:
     def _alarms(self, managed: Managed) -> list[Alarm]:
         wanted, name, problem = self._wanted(managed), managed.service.name, managed.problem
         if (stale := managed.stale) and managed.runs:
-            text = f"Service {name} could not be refreshed, so guests may have to log in again: {stale.message}"
-            remedy = f"{stale.remedy} It is tried again by itself."
+            text = Sentence("Service %(name)s could not be refreshed, so guests may have to log in again: %(why)s",
+                            name=name, why=stale.message)
+            remedy = Sentence("%(remedy)s It is tried again by itself.", remedy=stale.remedy)
             return [Alarm(f"service_{name}", "critical", text, remedy)]
         if problem is None or (managed.runs is wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:
-            text = f"Service {name} was started again {managed.failures} times: {problem.message}"
+            text = Sentence("Service %(name)s was started again %(failures)s times: %(why)s",
+                            name=name, failures=managed.failures, why=problem.message)
         elif wanted:
-            text = f"Service {name} does not run: {problem.message}"
+            text = Sentence("Service %(name)s does not run: %(why)s", name=name, why=problem.message)
         else:
-            text = f"Service {name} still runs on the passive gateway: {problem.message}"
+            text = Sentence("Service %(name)s still runs on the passive gateway: %(why)s",
+                            name=name, why=problem.message)
         severity = "warning" if managed.runs and wanted else "critical"
-        remedy = f"{problem.remedy} It is tried again by itself.".strip()
-        return [Alarm(f"service_{name}", severity, text, remedy)]
+        remedy = Sentence("%(remedy)s It is tried again by itself.", remedy=problem.remedy)
+        return [Alarm(f"service_{name}", severity, text, remedy.strip())]

@@ -16,6 +16,7 @@ from ..errors import ClusterError
 from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient, ServicesProcess
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
 from .guest_monitor import GuestMonitor
 from .participant_config import (
     BOUND_LEASES,
@@ -182,7 +183,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         problem = self._problem
         if problem and self._client.follow:
             name = self._cluster.config.node_name
-            yield Alarm("services", "critical", f"Services of {name} do not follow its role: {problem.message}",
+            yield Alarm("services", "critical",
+                        Sentence("Services of %(name)s do not follow its role: %(why)s",
+                                 name=name, why=problem.message),
                         problem.remedy)  # fmt: skip
         if self._conntrack_absent and conntrack_has_gone(self._cluster):
             yield Alarm("conntrack", "warning",

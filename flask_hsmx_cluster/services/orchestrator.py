@@ -12,6 +12,7 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from .participant import Commanded, Exclusive, Participant, Stage
 
 log = logging.getLogger(__name__)
@@ -131,7 +132,7 @@ class Orchestrator:
         for lane in self._lanes:
             if lane.participant.name == participant and isinstance(lane.participant, Commanded):
                 return lane.participant.command(**wish)
-        raise ClusterError(f"{participant} takes no commands.")
+        raise ClusterError(Sentence("%(participant)s takes no commands.", participant=participant))
 
     def status(self) -> dict[str, Any]:
         """Return the stage and what each participant shows, by its name."""
@@ -186,7 +187,8 @@ class Orchestrator:
         for lane in lanes:
             future = begun.get(lane) or self._begin(lane, stage, stage.value)
             if not self._wait(future, min(deadline, boot_time_s() + alone_s), None if together else stage):
-                why = f"{lane.participant.name}: {stage.value} took more than {alone_s:.1f} s; it was not waited for."
+                why = Sentence("%(name)s: %(stage)s took more than %(seconds)s s; it was not waited for.",
+                               name=lane.participant.name, stage=stage.value, seconds=f"{alone_s:.1f}")
                 self._failed(lane.participant.name, stage.value, ClusterError(why))
 
     def _downwards(self) -> list[_Lane]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from ..errors import ClusterError
 from ..linux import file_io
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
@@ -65,7 +66,8 @@ class Program:
         except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
             self._close()
             why = error.strerror if isinstance(error, OSError) else type(error).__name__
-            raise CommandFailed(f"{argv[0]} cannot be started: {why}.", "Is it installed?") from None
+            raise CommandFailed(Sentence("%(argv)s cannot be started: %(why)s.", argv=argv[0], why=why),
+                                "Is it installed?") from None
 
     def code(self) -> int | None:
         """Return its exit code; None while it runs."""
@@ -81,9 +83,9 @@ class Program:
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
             self._process.wait()
-            raise CommandFailed(
-                f"{self.argv[0]} was not done within {limit_s:.1f} s, and was ended.", "See what it waits for."
-            ) from None
+            raise CommandFailed(Sentence("%(argv)s was not done within %(seconds)s s, and was ended.",
+                                         argv=self.argv[0], seconds=f"{limit_s:.1f}"),
+                                "See what it waits for.") from None
         finally:
             self._close()
 

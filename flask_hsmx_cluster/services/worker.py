@@ -18,6 +18,7 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from ..worker import AgentSocket, lines_to_agent
 from .orchestrator import Orchestrator
 from .participant import Stage, Transition
@@ -105,7 +106,7 @@ class ServicesWorker:
                     self._orchestrator.command(**message["arguments"])
                     return {"ok": True, "result": {}}
                 case verb:
-                    raise ClusterError(f"There is no verb {verb}.")
+                    raise ClusterError(Sentence("There is no verb %(verb)s.", verb=verb))
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
         except Exception as error:

@@ -16,6 +16,7 @@ from ..interfaces.config import MAX_INTERFACES, NetworkInterface, read_interface
 from ..networks.config import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
 from ..notify.config import MAX_TARGETS, Target
 from ..pppoe.config import MAX_CONNECTIONS, Connection
+from ..sentence import Sentence
 from .values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 
 LinkKind = Literal["sync", "backup", "service"]
@@ -171,7 +172,7 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
         return read(Settings, data)
     except ValueError as error:
         raise ChecksFailed([Finding(
-            "malformed", f"The settings cannot be read: {error!r:.200}",
+            "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.200}"),
             "Send them in the form in which they are shown.",
         )]) from None  # fmt: skip
 

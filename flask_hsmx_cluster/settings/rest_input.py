@@ -17,6 +17,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from ..errors import ChecksFailed, Finding
 from ..networks.config import MAX_ALIASES
+from ..sentence import Sentence
 from ..translate import gettext as _
 from . import fields, parsing
 
@@ -122,5 +123,7 @@ def _unknown_keys(data: object, kind: Any, path: str) -> Iterator[Finding]:
                 yield from _unknown_keys(value, known[key], f"{path}.{key}")
             else:
                 near = get_close_matches(key[:60].lower(), known, n=1)
-                remedy = f"Did you mean {near[0]!r}?" if near else f"Known: {', '.join(known)}."
-                yield Finding("malformed", f"There is no key {key!r:.60} in {path}.", remedy)
+                remedy = Sentence("Did you mean %(near)s?",
+                                  near=repr(near[0])) if near else Sentence("Known: %(known)s.", known=", ".join(known))
+                yield Finding("malformed",
+                              Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path), remedy)

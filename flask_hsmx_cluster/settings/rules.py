@@ -15,6 +15,7 @@ from ..notify import config as notify_config
 from ..notify import rules as notify_rules
 from ..pppoe import config as pppoe_config
 from ..pppoe import rules as pppoe_rules
+from ..sentence import Sentence
 from .addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Port, address_fault, overlap, own_addresses
 from .model import (
     ANNOUNCE_REFRESH_S,
@@ -92,7 +93,7 @@ def _check_nodes(settings: Settings) -> Iterator[Finding]:
         if first.name.strip().lower() == other.name.strip().lower():
             yield Finding(
                 "node_name",
-                f"Both gateways are called {first.name}.",
+                Sentence("Both gateways are called %(name)s.", name=first.name),
                 "Set HSMX_CLUSTER_NODE_NAME, or another host name, on one of them.",
                 "nodes.1.name",
             )
@@ -107,7 +108,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
             "virtual_ips.0.address",
         )
     if len(settings.virtual_ips) > MAX_VIRTUAL_IPS:
-        text = f"There are more than {MAX_VIRTUAL_IPS} virtual IPs."
+        text = Sentence("There are more than %(limit)s virtual IPs.", limit=MAX_VIRTUAL_IPS)
         yield Finding("virtual_ip_count", text, "Enter further ones as IP aliases.", "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
         if fault := address_fault(vip.address):
@@ -118,20 +119,16 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
             if earlier.address.ip == vip.address.ip:
                 yield Finding(
                     "duplicate",
-                    f"{vip.address.ip} is entered twice.",
+                    Sentence("%(ip)s is entered twice.", ip=vip.address.ip),
                     "Remove one of the two virtual IPs.",
                     f"virtual_ips.{at}.address",
                 )
         for link in settings.links:
             if link.kind != "service" and any(end.port == vip.port for end in link.ends.values()):
-                yield Finding(
-                    "virtual_ip_on_cable",
-                    f"The virtual IP {vip.address.ip} is on {vip.port}, the {_LINK_NAMES[link.kind]} port: "
-                    "no client is there.",
-                    "Choose the port of a network with clients.",
-                    f"virtual_ips.{at}.port",
-                    blocking=False,
-                )
+                yield Finding("virtual_ip_on_cable",
+                              Sentence("The virtual IP %(ip)s is on %(port)s, the %(link_names)s port: no client is "
+                                       "there.", ip=vip.address.ip, port=vip.port, link_names=_LINK_NAMES[link.kind]),
+                              "Choose the port of a network with clients.", f"virtual_ips.{at}.port", blocking=False)
 
 
 def _no_port(field: str) -> Finding:
@@ -147,17 +144,16 @@ def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str,
             if port is None:
                 yield Finding(
                     "port_missing",
-                    f"{node.name} has no network port {vip.port}.",
+                    Sentence("%(name)s has no network port %(port)s.", name=node.name, port=vip.port),
                     "Port names must be the same on both gateways. Choose another port, or rename it there.",
                     f"virtual_ips.{at}.port",
                 )
             elif not vip.off_subnet and not any(vip.address.ip in own.network for own in own_addresses(port)):
-                yield Finding(
-                    "off_subnet",
-                    f"{vip.address.ip} is in none of {node.name}'s own networks on {vip.port}.",
-                    "Choose another address or port, or tick that it need not be in the port's own network.",
-                    f"virtual_ips.{at}.address",
-                )
+                yield Finding("off_subnet",
+                              Sentence("%(ip)s is in none of %(name)s's own networks on %(port)s.",
+                                       ip=vip.address.ip, name=node.name, port=vip.port),
+                              "Choose another address or port, or tick that it need not be in the port's own network.",
+                              f"virtual_ips.{at}.address")
 
 
 def _check_links(settings: Settings) -> Iterator[Finding]:
@@ -170,7 +166,8 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
             "links.sync",
         )
     for kind in sorted({kind for kind in kinds if kinds.count(kind) > 1}):
-        yield Finding("duplicate", f"There are two {_LINK_NAMES[kind]} links.", "Remove one.", f"links.{kind}")
+        yield Finding("duplicate", Sentence("There are two %(link_names)s links.", link_names=_LINK_NAMES[kind]),
+                      "Remove one.", f"links.{kind}")
     members = {node.node_id: node.name for node in settings.nodes}
     for link in settings.links:
         for node_id in link.ends:
@@ -179,12 +176,10 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
                 yield Finding("link_end", "A link ends on an unknown gateway.", NO_MEMBER, where)
         for node_id, name in members.items():
             if node_id not in link.ends:
-                yield Finding(
-                    "link_end_missing",
-                    f"The {_LINK_NAMES[link.kind]} link has no port and address on {name}.",
-                    "Enter them, or remove the link.",
-                    f"links.{link.kind}.{node_id}.port",
-                )
+                yield Finding("link_end_missing",
+                              Sentence("The %(link_names)s link has no port and address on %(name)s.",
+                                       link_names=_LINK_NAMES[link.kind], name=name),
+                              "Enter them, or remove the link.", f"links.{link.kind}.{node_id}.port")
         for node_id, end in link.ends.items():
             yield from _check_end(link, node_id, end)
         yield from _check_ends_together(link)
@@ -204,27 +199,23 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
     (_, first), (node_id, other) = link.ends.items()
     name, field = _LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
     if first.address.version != other.address.version:
-        yield Finding(
-            "link_family",
-            f"The {name} link has an IPv4 address on one gateway and an IPv6 address on the other.",
-            "Use one of the two on both.",
-            field,
-        )
+        yield Finding("link_family",
+                      Sentence("The %(name)s link has an IPv4 address on one gateway and an IPv6 address on the other.",
+                               name=name),
+                      "Use one of the two on both.", field)
     elif first.address.ip == other.address.ip:
         yield Finding(
             "duplicate",
-            f"Both gateways have {first.address.ip} on the {name} link.",
+            Sentence("Both gateways have %(ip)s on the %(name)s link.", ip=first.address.ip, name=name),
             "Give one of them another address. " + NETWORK_SETTINGS,
             field,
         )
     elif first.address.ip not in other.address.network or other.address.ip not in first.address.network:
-        yield Finding(
-            "link_routed",
-            f"The ends of the {name} link, {first.address} and {other.address}, are in different networks.",
-            "This works only if routers carry packets between them. On a cable, use one network for both.",
-            field,
-            blocking=False,
-        )
+        yield Finding("link_routed",
+                      Sentence("The ends of the %(name)s link, %(address)s and %(other)s, are in different networks.",
+                               name=name, address=first.address, other=other.address),
+                      "This works only if routers carry packets between them. On a cable, use one network for both.",
+                      field, blocking=False)
 
 
 def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -253,13 +244,12 @@ def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list
 def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
-        yield Finding(
-            "port_missing", f"{name} has no network port {end.port}.", "Choose another port.", f"{where}.port"
-        )
+        yield Finding("port_missing", Sentence("%(name)s has no network port %(port)s.", name=name, port=end.port),
+                      "Choose another port.", f"{where}.port")
     elif all(end.address.ip != own.ip for own in own_addresses(port)):
         yield Finding(
             "address_missing",
-            f"{name} has not the address {end.address.ip} on {end.port}.",
+            Sentence("%(name)s has not the address %(ip)s on %(port)s.", name=name, ip=end.address.ip, port=end.port),
             NETWORK_SETTINGS,
             f"{where}.address",
         )
@@ -269,22 +259,21 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
     for link, other in combinations(settings.links, 2):
         for node_id in link.ends.keys() & other.ends.keys():
             first, second = link.ends[node_id], other.ends[node_id]
-            names = f"The {_LINK_NAMES[link.kind]} link and the {_LINK_NAMES[other.kind]} link"
+            names = Sentence("The %(link_names)s link and the %(other_link_names)s link",
+                             link_names=_LINK_NAMES[link.kind], other_link_names=_LINK_NAMES[other.kind])
             where = f"links.{other.kind}.{node_id}"
             if first.port == second.port:
                 yield Finding(
                     "same_port",
-                    f"{names} are both on {first.port}: one cable would cut both.",
+                    Sentence("%(names)s are both on %(port)s: one cable would cut both.", names=names, port=first.port),
                     "Choose another port.",
                     f"{where}.port",
                 )
             if overlap(first.address, second.address):
-                yield Finding(
-                    "same_subnet",
-                    f"{names} are both in {first.address.network}: packets of both would take one port.",
-                    "Use networks that do not overlap.",
-                    f"{where}.address",
-                )
+                yield Finding("same_subnet",
+                              Sentence("%(names)s are both in %(network)s: packets of both would take one port.",
+                                       names=names, network=first.address.network),
+                              "Use networks that do not overlap.", f"{where}.address")
 
 
 def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -298,20 +287,18 @@ def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Po
         if vip.address.ip in own:
             yield Finding(
                 "virtual_ip_is_own",
-                f"{vip.address.ip} is one gateway's own address.",
+                Sentence("%(ip)s is one gateway's own address.", ip=vip.address.ip),
                 "Choose an address that no machine has.",
                 f"virtual_ips.{at}.address",
             )
         for link in settings.links if PORT_NAME.fullmatch(vip.port) else ():
             for end in link.ends.values():
                 if end.port != vip.port and overlap(end.address, vip.address) and vip.address.ip not in own:
-                    yield Finding(
-                        "subnet_overlap",
-                        f"{vip.address} on {vip.port} lies in the network of the {_LINK_NAMES[link.kind]} link "
-                        f"on {end.port}: packets would take the wrong port.",
-                        "Use networks that do not overlap.",
-                        f"virtual_ips.{at}.address",
-                    )
+                    yield Finding("subnet_overlap",
+                                  Sentence("%(address)s on %(port)s lies in the network of the %(link_names)s link on "
+                                           "%(end)s: packets would take the wrong port.", address=vip.address,
+                                           port=vip.port, link_names=_LINK_NAMES[link.kind], end=end.port),
+                                  "Use networks that do not overlap.", f"virtual_ips.{at}.address")
                     break
 
 
@@ -333,37 +320,33 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         )  # fmt: skip
     lease_ms = advanced.lease_s * 1000
     if lease_ms <= detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
-        yield Finding(
-            "lease_too_short",
-            f"The lease of {advanced.lease_s} s is not longer than it takes to find the other gateway dead "
-            f"({detection_ms(settings):.0f} ms) and four heartbeats ({4 * advanced.heartbeat_ms} ms).",
-            "Make the lease longer, or the heartbeat interval shorter.",
-            "advanced.lease_s",
-        )
+        yield Finding("lease_too_short",
+                      Sentence("The lease of %(seconds)s s is not longer than it takes to find the other gateway dead "
+                               "(%(ms)s ms) and four heartbeats (%(heartbeat_ms)s ms).", seconds=advanced.lease_s,
+                               ms=f"{detection_ms(settings):.0f}", heartbeat_ms=4 * advanced.heartbeat_ms),
+                      "Make the lease longer, or the heartbeat interval shorter.", "advanced.lease_s")
 
 
 def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
-        yield Finding(
-            "reference_count", f"There are more than {MAX_REFERENCES} references.", "Remove some.",
-            "advanced.references",
-        )
+        yield Finding("reference_count", Sentence("There are more than %(limit)s references.", limit=MAX_REFERENCES),
+                      "Remove some.", "advanced.references")
     ours = {vip.address.ip for vip in settings.virtual_ips}
     ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
         if fault := address_fault(ip_interface(address)):
-            yield Finding("address", f"The reference {address} {fault}.", "Enter a host's address.", where)
+            yield Finding("address", Sentence("The reference %(address)s %(fault)s.", address=address, fault=fault),
+                          "Enter a host's address.", where)
         elif address in references[:at]:
-            yield Finding("duplicate", f"The reference {address} is entered twice.", "Remove one.", where)
+            yield Finding("duplicate", Sentence("The reference %(address)s is entered twice.", address=address),
+                          "Remove one.", where)
         elif address in ours or _is_own(address, known):
-            yield Finding(
-                "reference_is_own",
-                f"The reference {address} is the cluster's own: it proves nothing about the network.",
-                "Enter another machine's address, for example the upstream router's.",
-                where,
-            )
+            yield Finding("reference_is_own",
+                          Sentence("The reference %(address)s is the cluster's own: it proves nothing about the "
+                                   "network.", address=address),
+                          "Enter another machine's address, for example the upstream router's.", where)
         else:
             yield from _check_on_link(settings, known, address, where)
 
@@ -382,12 +365,10 @@ def _check_on_link(
         if ports is None:
             continue
         if not any(address in own.network for port in ports.values() for own in own_addresses(port)):
-            yield Finding(
-                "reference_off_link",
-                f"The reference {address} is in none of {node.name}'s networks.",
-                "Enter the address of a machine that both gateways reach without a router.",
-                where,
-            )
+            yield Finding("reference_off_link",
+                          Sentence("The reference %(address)s is in none of %(name)s's networks.",
+                                   address=address, name=node.name),
+                          "Enter the address of a machine that both gateways reach without a router.", where)
 
 
 def masked(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from ..networks.rules import entries
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
 from ..preflight import address_conflicts, checks
+from ..sentence import Sentence
 from . import revisions, rules
 from .addressing import own_addresses
 from .model import Settings
@@ -76,10 +77,9 @@ class SettingsSync:
             heads = self._cluster.require_heads()
             present = heads.applied.settings
             if heads.applied.number != base_revision:
-                raise RequestRefused(
-                    f"The settings were changed meanwhile: revision {heads.applied.number} is in force.",
-                    "Look at them again and repeat the change.",
-                )
+                raise RequestRefused(Sentence("The settings were changed meanwhile: revision %(number)s is in force.",
+                                              number=heads.applied.number),
+                                     "Look at them again and repeat the change.")
             if heads.conflict is not None:
                 raise RequestRefused(
                     "Both gateways were edited while they could not reach each other.",
@@ -123,8 +123,9 @@ class SettingsSync:
         other = cluster.store.peer()
         if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
             # The peer would drop the unknown fields, and then refuse the signature.
-            text = f"{other.name} has an older version that does not know all of these settings."
-            raise ChecksFailed([Finding("protocol_incompatible", text, f"Update {other.name} first.")])
+            text = Sentence("%(name)s has an older version that does not know all of these settings.", name=other.name)
+            raise ChecksFailed([Finding("protocol_incompatible", text,
+                                        Sentence("Update %(name)s first.", name=other.name))])
         ports = {cluster.node_id: cluster.hot.ports()}
         peer = settings.peer_of(cluster.node_id)
         there = False
@@ -203,9 +204,9 @@ class SettingsSync:
         except BaseException:
             self._abort(digest)
             raise
-        cluster.store.record(
-            "settings", "info", f"Settings revision {revision.number} is in force, entered on {revision.author_name}."
-        )
+        cluster.store.record("settings", "info",
+                             Sentence("Settings revision %(number)s is in force, entered on %(author_name)s.",
+                                      number=revision.number, author_name=revision.author_name))
         delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(heads)
         return {"revision": revision.number, "delivered": delivered}
 
@@ -324,7 +325,8 @@ class SettingsSync:
         if self._failing_since is None:
             self._failing_since = now
         lasts = now - self._failing_since >= patience_s
-        self.undelivered = ClusterError(f"{text} {error.message}", error.remedy) if lasts else None
+        self.undelivered = ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message),
+                                        error.remedy) if lasts else None
 
     def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
         """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
@@ -332,9 +334,11 @@ class SettingsSync:
         if theirs > mine or (heard and theirs < mine):
             name = self._cluster.config.node_name if theirs > mine else peer["name"]
             old, new = sorted((mine, theirs))
-            return f"The settings of revision {new} have not reached {name}: it has revision {old}.", UNDELIVERED_S
+            return Sentence("The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
+                            new=new, name=name, old=old), UNDELIVERED_S
         if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
-            return f"{peer['name']} has not confirmed the settings of revision {mine}.", 3 * SYNC_EVERY_S
+            return Sentence("%(name)s has not confirmed the settings of revision %(mine)s.",
+                            name=peer["name"], mine=mine), 3 * SYNC_EVERY_S
         return None
 
     def _deliver(self) -> str:
@@ -402,24 +406,23 @@ class SettingsSync:
             )
         self._refused_before = text
         if findings:
-            raise ChecksFailed(findings, f"On {cluster.config.node_name}: {text}")
+            raise ChecksFailed(findings,
+                               Sentence("On %(node_name)s: %(text)s", node_name=cluster.config.node_name, text=text))
 
     def _note_arrival(self, revision: Revision) -> None:
-        self._cluster.store.record(
-            "settings", "info", f"Settings revision {revision.number} of {revision.author_name} is in force here too."
-        )
+        self._cluster.store.record("settings", "info",
+                                   Sentence("Settings revision %(number)s of %(author_name)s is in force here too.",
+                                            number=revision.number, author_name=revision.author_name))
 
     def _note_conflict(self, heads: Heads) -> None:
         other = heads.conflict or heads.applied
-        self._cluster.store.record(
-            "settings_conflict",
-            "warning",
-            "Both gateways were edited while they could not reach each other; choose one of the two settings.",
-            [
-                f"in force: revision {heads.applied.number} of {heads.applied.author_name}",
-                f"kept beside it: revision {other.number} of {other.author_name}",
-            ],
-        )
+        self._cluster.store.record("settings_conflict", "warning",
+                                   "Both gateways were edited while they could not reach each other; choose one of "
+                                   "the two settings.",
+                                   [Sentence("in force: revision %(number)s of %(author_name)s",
+                                             number=heads.applied.number, author_name=heads.applied.author_name),
+                                    Sentence("kept beside it: revision %(number)s of %(author_name)s",
+                                             number=other.number, author_name=other.author_name)])
 
 
 def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
@@ -464,7 +467,7 @@ def filled(
             entry["addresses"] = {own.get(node, node): addresses for node, addresses in entry["addresses"].items()}
     except (KeyError, TypeError, AttributeError) as error:
         raise ChecksFailed([Finding(
-            "malformed", f"The settings cannot be read: {error!r:.100}",
+            "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.100}"),
             "Send them in the form in which they are shown.",
         )]) from None  # fmt: skip
     return found

@@ -9,6 +9,7 @@ from flask import Response, abort, current_app, request
 
 from ..errors import NotAllowed, RequestRefused
 from ..extension import Action, state
+from ..sentence import Sentence
 from .page import json_error
 
 View = TypeVar("View", bound=Callable[..., Any])
@@ -69,7 +70,8 @@ def guard() -> Response | None:
     by_program = endpoint.rpartition(".")[2].startswith("api_")
     if not state().allows(action):
         if by_program:
-            return json_error(NotAllowed("You may not do this.", f"It needs the permission {action}."))
+            return json_error(NotAllowed("You may not do this.",
+                                         Sentence("It needs the permission %(action)s.", action=action)))
         abort(403)
     if request.method == "POST" and not is_short():
         if by_program:

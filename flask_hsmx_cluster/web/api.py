@@ -19,6 +19,7 @@ from wtforms import ValidationError
 from ..control import read_json
 from ..errors import ClusterError, RequestRefused
 from ..networks import alias_import
+from ..sentence import Sentence
 from ..settings import model as settings
 from ..settings import rest_input
 from ..verbs import ADMINISTER, BOOLEAN, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
@@ -116,7 +117,7 @@ def _passes_csrf_check() -> bool:
 
 def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     if (request.content_length or 0) > MAX_BODY:
-        raise _Malformed(f"The body is longer than {MAX_BODY} bytes.")
+        raise _Malformed(Sentence("The body is longer than %(limit)s bytes.", limit=MAX_BODY))
     if (data := complete_body()) is None:
         raise _Malformed("The body is shorter than its Content-Length.",
                          "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.")
@@ -131,9 +132,11 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
     rest_input.respell(body, lambda: {port["name"] for port in call("ports")["ports"]})
     for name, value in body.items():
         if name not in known:
-            raise _Malformed(f"There is no argument {name!r:.60}.", f"Known: {', '.join(known) or 'none'}.")
+            raise _Malformed(Sentence("There is no argument %(name)s.", name=f"{name!r:.60}"),
+                             Sentence("Known: %(known)s.", known=", ".join(known) or "none"))
         if type(value) is not known[name].kind:
-            raise _Malformed(f"The argument {name!r} must be a {known[name].kind.__name__}.")
+            raise _Malformed(Sentence("The argument %(name)s must be a %(kind)s.",
+                                      name=repr(name), kind=known[name].kind.__name__))
     if "ends" in body:
         rest_input.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:
@@ -152,7 +155,7 @@ def check_query() -> Response | None:
     for name, argument in (verb.query or verb.arguments).items():
         problem = _problem(request.args.getlist(name), argument.schema)
         if problem:
-            return json_error(RequestRefused(f"{name} {problem}."), 400)
+            return json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
     return None
 
 
@@ -163,7 +166,7 @@ def _problem(texts: list[str], schema: Schema) -> str:
             return "may be given once"
         return next((_wrong(text, schema) for text in texts), "")
     if len(texts) > schema["maxItems"]:
-        return f"may be given {schema['maxItems']} times"
+        return Sentence("may be given %(maxItems)s times", maxItems=schema["maxItems"])
     return next(filter(None, (_wrong(text, schema["items"]) for text in texts)), "")
 
 

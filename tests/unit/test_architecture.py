@@ -75,7 +75,7 @@ def test_there_is_no_import_cycle():
 def test_the_decision_core_knows_nothing_of_the_world():
     for module in (module for module in MODULES if module.startswith("decision.")):
         for name in imports(module, ast.walk):
-            assert name.startswith("decision.") or name.strip("<>") in PURE, f"{module} imports {name}"
+            assert name.startswith(("decision.", "sentence")) or name.strip("<>") in PURE, f"{module} imports {name}"
 
 
 def test_scapy_is_imported_in_one_module():

@@ -22,6 +22,7 @@ from sqlalchemy.pool import StaticPool
 
 from ... import models as m
 from ...errors import ClusterError
+from ...sentence import Sentence
 
 _STORAGE: dict[type, tuple[str, ...]] = {
     bool: ("integer",), int: ("integer",), float: ("real", "integer"), str: ("text",), bytes: ("blob",),
@@ -78,7 +79,7 @@ class StoreFile:
         except OSError as error:
             other = error.errno in (errno.ELOOP, errno.EISDIR)
             raise StoreError(
-                f"The node store {self.path} cannot be opened: {error.strerror}.",
+                Sentence("The node store %(path)s cannot be opened: %(why)s.", path=self.path, why=error.strerror),
                 "Move away what is there: it must be a file."
                 if other
                 else "The agent's user must own HSMX_CLUSTER_STATE_DIR, and its disk must be writable.",
@@ -88,18 +89,17 @@ class StoreFile:
         with self._errors(), self._engine.begin() as connection:
             found = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
             if found > m.SCHEMA_VERSION:
-                raise StoreDamaged(
-                    f"The node store {self.path} was written by a later version of the extension. "
-                    "This gateway stays out of the cluster.",
-                    f"Install that version again, or begin anew with this one. {REPAIR_REMEDY}",
-                )
+                raise StoreDamaged(Sentence("The node store %(path)s was written by a later version of the extension. "
+                                            "This gateway stays out of the cluster.", path=self.path),
+                                   Sentence("Install that version again, or begin anew with this one. "
+                                            "%(repair_remedy)s", repair_remedy=REPAIR_REMEDY))
             if found < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
                 raise damaged(self.path, "its consistency check failed")
             if found == m.SCHEMA_VERSION:
                 return  # nothing is written: the disk may be full, and the agent must start
             if not found and connection.exec_driver_sql("SELECT name FROM sqlite_master").first():
                 raise StoreError(
-                    f"The file {self.path} is no node store: another program's tables are in it.",
+                    Sentence("The file %(path)s is no node store: another program's tables are in it.", path=self.path),
                     "Move it away, or correct HSMX_CLUSTER_STATE_DIR.",
                 )
             connection.exec_driver_sql("BEGIN IMMEDIATE")  # otherwise each statement would be a transaction
@@ -118,7 +118,8 @@ class StoreFile:
             for table in m.Base.metadata.sorted_tables:
                 wrong = or_(*(func.typeof(column).not_in(_storage(column)) for column in table.columns))
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
-                    raise damaged(self.path, f"{table.name} has something else in it than it should")
+                    raise damaged(self.path,
+                                  Sentence("%(name)s has something else in it than it should", name=table.name))
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -129,7 +130,7 @@ class StoreFile:
             if code == sqlite3.SQLITE_ERROR:  # a table or column is missing; disk and locks have codes of their own
                 raise damaged(self.path, str(error.orig)) from None
             raise StoreError(
-                f"The node store {self.path} cannot be used: {error.orig}.",
+                Sentence("The node store %(path)s cannot be used: %(orig)s.", path=self.path, orig=error.orig),
                 "See whether the disk is full or read-only, and whether a second agent runs.",
             ) from None
         except DatabaseError as error:
@@ -173,6 +174,6 @@ def _storage(column: Column[Any]) -> tuple[str, ...]:
 
 def damaged(path: Path, why: str) -> StoreDamaged:
     """Return the error that says what to do with a store that cannot be read."""
-    return StoreDamaged(
-        f"The node store {path} is damaged ({why}). This gateway stays out of the cluster.", REPAIR_REMEDY
-    )
+    return StoreDamaged(Sentence("The node store %(path)s is damaged (%(why)s). This gateway stays out of the cluster.",
+                                 path=path, why=why),
+                        REPAIR_REMEDY)

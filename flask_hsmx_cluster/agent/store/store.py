@@ -24,6 +24,7 @@ from ...heartbeat.data_freshness import DataFreshness
 from ...heartbeat.topology import Key
 from ...linux.clock import Moment, machine_boot_id
 from ...logs import Trouble
+from ...sentence import Sentence
 from ...settings.revisions import Heads, Revision, RevisionRefused
 from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
@@ -421,7 +422,7 @@ class NodeStore(TermStore):
         try:
             revision = revision_from_row(row)
         except ValueError as error:
-            raise damaged(self.path, f"a settings revision cannot be read: {error}") from None
+            raise damaged(self.path, Sentence("a settings revision cannot be read: %(error)s", error=error)) from None
         if revision.digest != digest:
             raise damaged(self.path, "a settings revision does not match its digest")
         return revision

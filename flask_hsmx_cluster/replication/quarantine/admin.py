@@ -11,6 +11,7 @@ from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
+from ...sentence import Sentence
 from ...settings.values import Constraint, Json, between, matches, max_length
 from ...verbs import MOST_ROWS
 from .. import peer_replies
@@ -140,13 +141,11 @@ class DataAdmin:
     def alarms(self) -> list[Alarm]:
         """Return an alarm for each gateway that has rows waiting."""
         return [
-            Alarm(
-                f"quarantine_{gateway['node'][:8]}",
-                "warning",
-                f"{rows(gateway['waiting'])} that {gateway['name']} wrote, and the other gateway never had, "
-                f"{'waits' if gateway['waiting'] == 1 else 'wait'} in quarantine.",
-                "Open the page Quarantine: make each again, or discard it.",
-            )
+            Alarm(f"quarantine_{gateway['node'][:8]}", "warning",
+                  Sentence("%(waiting)s that %(name)s wrote, and the other gateway never had, %(value)s in quarantine.",
+                           waiting=rows(gateway["waiting"]), name=gateway["name"],
+                           value="waits" if gateway["waiting"] == 1 else "wait"),
+                  "Open the page Quarantine: make each again, or discard it.")
             for gateway in self.quarantine_status()
             if gateway["waiting"]
         ]
@@ -186,7 +185,8 @@ class DataAdmin:
         before, after = ACTIONS["discard"]
         done = self._link.ask("mark", ids=ids, before=before, after=after)["marked"]
         if done:
-            self._cluster.store.record("discarded", "info", f"{rows(done)} in quarantine discarded")
+            self._cluster.store.record("discarded", "info",
+                                       Sentence("%(done)s in quarantine discarded", done=rows(done)))
         return {"discarded": done}
 
     def _reapply(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
@@ -197,7 +197,8 @@ class DataAdmin:
         before, after = ACTIONS["reapply"]
         self._link.ask("mark", ids=[row_id], before=before, after=after)
         how = ", in place of the present one" if overwrite else ""
-        text = f"Row {row_id} of the quarantine was made again on the active gateway{how}"
+        text = Sentence("Row %(row_id)s of the quarantine was made again on the active gateway%(how)s",
+                        row_id=row_id, how=how)
         self._cluster.store.record("reapplied", "info", text)
         return {"made": True}
 
@@ -232,9 +233,10 @@ class DataAdmin:
 
     def _delete_archive(self, name: str) -> Json:
         gone = self._link.ask("drop_aside", name=name)
-        since = f", kept since {gone['kept_at']}" if gone["kept_at"] else ""
-        text = f"What this gateway had put aside was deleted: {gone['tables']} tables, {gone['rows']:,} rows{since}"
-        self._cluster.store.record("aside_deleted", "info", text, (f"schema {name}",))
+        since = Sentence(", kept since %(kept_at)s", kept_at=gone["kept_at"]) if gone["kept_at"] else ""
+        text = Sentence("What this gateway had put aside was deleted: %(tables)s tables, %(rows)s rows%(since)s",
+                        tables=gone["tables"], rows=f"{gone['rows']:,}", since=since)
+        self._cluster.store.record("aside_deleted", "info", text, (Sentence("schema %(name)s", name=name),))
         return gone
 
     def _is_here(self, node: str) -> bool:

@@ -19,6 +19,7 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ...errors import DataConflict, RequestRefused
+from ...sentence import Sentence
 from .. import search_path
 from ..catalog import Wanted, describe
 from ..connections import Connection, failures
@@ -90,9 +91,10 @@ def request(source: Connection, row_id: int) -> Request:
     with failures("The quarantine cannot be read"):
         kept = row(source, row_id)
         if kept is None:
-            raise RequestRefused(f"There is no row {row_id} in quarantine.")
+            raise RequestRefused(Sentence("There is no row %(row_id)s in quarantine.", row_id=row_id))
         if kept.state != "kept":
-            raise RequestRefused(f"Row {row_id} has been {kept.state} already.")
+            raise RequestRefused(Sentence("Row %(row_id)s has been %(state)s already.",
+                                          row_id=row_id, state=kept.state))
         if kept.operation == "truncate" or not kept.key:
             raise RequestRefused("That all rows of a table were removed is not repeated.", "Remove the rows there.")
         return Request(kept, () if kept.operation == "insert" else tuple(_bases(source, kept, BASES_SIZE)))
@@ -114,7 +116,8 @@ def make(
     kept = wanted.kept
     declared = scope.find(kept.schema_name, kept.table_name)
     if declared is None or declared.kind == "local":
-        raise RequestRefused(f"The table {kept.table_name} is not shared.", "Export the row and enter it again.")
+        raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=kept.table_name),
+                             "Export the row and enter it again.")
     if kept.source_node == active_id:
         swap: Callable[[Values], Values] = dict
     else:

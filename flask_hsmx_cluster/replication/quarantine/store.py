@@ -17,6 +17,7 @@ from uuid import UUID, uuid4
 from psycopg import sql
 from psycopg.types.json import Jsonb
 
+from ...sentence import Sentence
 from ..catalog import Name, SharedTable, shared_tables
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
@@ -277,7 +278,7 @@ class _Writer:
                 wanted = False
             elif isinstance(message, Commit):
                 if begin is None or (begin.final_lsn >= fork) != (message.end_lsn > fork):
-                    raise MalformedMessage(f"{int_to_lsn(fork)} lies within a transaction")
+                    raise MalformedMessage(Sentence("%(fork)s lies within a transaction", fork=int_to_lsn(fork)))
                 self._end(begin, message, first)
                 begin = None
             elif isinstance(message, Change) and wanted:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ...errors import DataConflict, RequestRefused
+from ...sentence import Sentence
 from ..config import ReplicatorConfig
 from ..connections import Connection, DatabaseFailure, failures, fetch_one
 from ..names import SCHEMA
@@ -76,7 +77,8 @@ def single(own: Connection, row_id: int, names: Mapping[str, str]) -> dict[str, 
     """
     found = store.row(own, row_id, WHOLE_BYTES + 1)
     if found is None or found.schema_name == SCHEMA:
-        raise RequestRefused(f"There is no row {row_id} in quarantine.", "Look at the list again.")
+        raise RequestRefused(Sentence("There is no row %(row_id)s in quarantine.", row_id=row_id),
+                             "Look at the list again.")
     return row_json(found, names, WHOLE_BYTES)
 
 
