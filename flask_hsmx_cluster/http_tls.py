@@ -5,7 +5,7 @@ from __future__ import annotations
 from http.client import HTTPResponse
 
 #: OpenSSL's reasons: the server has chosen a version that we refuse, or has refused ours.
-OLD_VERSION = ("UNSUPPORTED_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
+OLD_TLS_VERSION = ("UNSUPPORTED_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
 
 
 def read_body(response: HTTPResponse, most: int) -> bytes:
@@ -20,10 +20,10 @@ def read_body(response: HTTPResponse, most: int) -> bytes:
 
 
 
-def why_failed(error: OSError) -> str:
+def handshake_failure(error: OSError) -> str:
     """Explain a failed TLS handshake, as a phrase that follows the server's name."""
     reason = getattr(error, "reason", None) or error.strerror or "no answer"
-    if reason in OLD_VERSION:
+    if reason in OLD_TLS_VERSION:
         return "speaks only an old version of TLS, below 1.2"
     if reason == "UNSAFE_LEGACY_RENEGOTIATION_DISABLED" or reason.endswith("_TOO_SMALL"):
         return f"speaks TLS in a way that is no longer safe ({reason})"

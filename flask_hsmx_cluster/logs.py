@@ -23,7 +23,7 @@ READABLE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 #: Repeats of an unexpected error are counted instead of logged for this long.
 ERROR_AGAIN_S = 3600.0
 #: Distinct causes logged per :class:`Trouble`. Further ones are only counted.
-MOST_CAUSES = 10
+MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
 _OURS = __package__ or "flask_hsmx_cluster"
@@ -105,7 +105,7 @@ class Trouble:
         if not self._times:
             self._since, self._level = time.monotonic(), self._usual
         self._times += 1
-        if cause in self._causes or len(self._causes) >= MOST_CAUSES:
+        if cause in self._causes or len(self._causes) >= MAX_CAUSES:
             return
         self._causes.add(cause)
         level = max(self._usual, logging.ERROR) if unexpected else self._usual

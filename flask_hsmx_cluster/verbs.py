@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from .decision.graceful_restart import RESTART_LEAST_S, RESTART_MOST_S, RESTART_S
+from .decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from .firewall.rules import MOST_PEERS
 
 #: A JSON Schema.
@@ -21,7 +21,7 @@ MAX_LINE = 1024 * 1024
 #: Longest maintenance, s.
 MAX_MAINTENANCE_S = 24 * 3600
 #: Most rows of quarantine in one answer.
-MOST_ROWS = 200
+MAX_ROWS = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,14 +117,14 @@ _NODE = text(32).optional(description="A gateway's id; empty: this one.")
 _TABLE = text(200).optional(description="schema.table; empty: all.")
 _BATCH = matching("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$").optional(description="Of one rejoin; empty: all.")
 _STATE = choice("", "kept", "reapplied", "discarded").optional()
-_ROW_LIMIT = integer(1, MOST_ROWS).optional(default=50)
+_ROW_LIMIT = integer(1, MAX_ROWS).optional(default=50)
 ROW_FILTER = {"node": _NODE, "table": _TABLE, "batch": _BATCH, "state": _STATE}
 # An empty name passes here: the agent refuses it with a better message.
 _OPERATOR = replace(text(64, minLength=1, description="Who decides this."),
                     check=lambda name: len(name) <= 64 and name.isprintable())  # fmt: skip
 EVENT_LIMIT = integer(1, 500).optional(default=100)
 MAINTENANCE_TIME = integer(60, MAX_MAINTENANCE_S).optional(default=3600)
-RESTART_TIME = integer(RESTART_LEAST_S, RESTART_MOST_S).optional(default=RESTART_S)
+RESTART_TIME = integer(MIN_RESTART_S, MAX_RESTART_S).optional(default=RESTART_S)
 RENEWAL_KIND = choice("certificate", "firmware", "extension")
 _SAVED = ("settings_saved", "revision")
 VIEW, ADMINISTER = False, True

@@ -61,7 +61,7 @@ class AgentSocket:
             self._socket.sendall(line + b"\n")
 
 
-def lines_to_agent() -> tuple[AgentSocket, AgentSocket]:
+def sockets_to_agent() -> tuple[AgentSocket, AgentSocket]:
     """Return the prompt and the patient line of this process, and set up its log.
 
     Ends the process if it was not started by the agent.

@@ -32,7 +32,7 @@ FIRST_DAYS = 90
 MOST = 64 * 1024
 HANDSHAKE_S = 5.0
 #: Connections under way at once.
-MOST_CONNECTIONS = 256
+MAX_CONNECTIONS = 256
 
 
 class CertificateRefused(ValueError):
@@ -153,7 +153,7 @@ class Terminator:
             await ended.wait()
 
     async def _connected(self, client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-        if self._open >= MOST_CONNECTIONS:
+        if self._open >= MAX_CONNECTIONS:
             to_client.close()
             return
         self._open += 1

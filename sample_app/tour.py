@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 
 from .lab import CommandFailed, Gateway, Lab, LabError, Pinger, form, wait_for_roles
 from .lab.guest import Guest, sell_voucher
-from .lab.namespace import PATIENCE_S
+from .lab.namespace import TIMEOUT_S
 from .machines import APP, Machines
 
 #: How long a gateway that came back is watched for a fail-back that must not happen, s.
@@ -147,7 +147,7 @@ class Tour:
         if both:
             wait_for_roles(self.lab, active=active)
         other = self.lab.other(active)
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             problems = self._problems(active, other)
             if not problems:

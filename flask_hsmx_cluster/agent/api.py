@@ -56,11 +56,11 @@ class AgentAPI(AgentStatus, DataVerbs):
         }
 
     def ports(self) -> dict[str, Any]:
-        return {"ports": self._hot.ports()}
+        return {"ports": self._heartbeat.ports()}
 
     def peer_ports(self) -> dict[str, Any]:
-        target = self._exchange.peer()
-        reply = self._exchange.ask("ports", target=target)
+        target = self._rpc.peer()
+        reply = self._rpc.ask("ports", target=target)
         try:
             ports = [dict(port) for port in checks.ports_from(reply.get("ports"))]
         except ValueError:
@@ -147,13 +147,13 @@ class AgentAPI(AgentStatus, DataVerbs):
             return self._hand_over()
         if not self._cluster.has_peer(heads):
             raise RequestRefused("There is no other gateway in the cluster.", "Let it join with a pairing code.")
-        return self._exchange.ask("failover", timeout_s=18.0, repeatable=False)
+        return self._rpc.ask("failover", timeout_s=18.0, repeatable=False)
 
     def _hand_over(self) -> dict[str, Any]:
         self._demand_same_settings()
         self._renewal.demand_safe()
         self._rehearse()
-        return self._hot.request("failover")
+        return self._heartbeat.request("failover")
 
     def _demand_same_settings(self) -> None:
         """Refuse if the peer has older settings: it would not serve new addresses."""
@@ -172,12 +172,12 @@ class AgentAPI(AgentStatus, DataVerbs):
         by = by.strip()
         if not by:
             raise RequestRefused("Nobody is named who decides this.", "Say who you are: it is recorded.")
-        self._hot.request("take_over", by=by)
+        self._heartbeat.request("take_over", by=by)
         return {"by": by}
 
     def restart(self, within_s: int = RESTART_S) -> dict[str, Any]:
         """End this agent so that the service manager starts a new one; the addresses stay, and so does the role."""
-        result = self._hot.request("restart", within_s=within_s)
+        result = self._heartbeat.request("restart", within_s=within_s)
         self._leave()
         return result
 
@@ -188,7 +188,7 @@ class AgentAPI(AgentStatus, DataVerbs):
                 self._demand_same_settings()
                 self._renewal.demand_safe()
             self._rehearse()
-        result = self._hot.request("maintenance", on=on, duration_s=duration_s)
+        result = self._heartbeat.request("maintenance", on=on, duration_s=duration_s)
         self._store.set_maintenance_until(Moment.after(duration_s) if on else None)
         return result
 
@@ -237,7 +237,7 @@ class AgentAPI(AgentStatus, DataVerbs):
         return {"message": _encoded(self._creator.receive(_decoded(message)))}
 
     def peer(self, message: str, address: str) -> dict[str, Any]:
-        return {"message": _encoded(self._exchange.answer(_decoded(message), address))}
+        return {"message": _encoded(self._rpc.answer(_decoded(message), address))}
 
 
 def _decoded(message: str) -> bytes:

@@ -21,7 +21,7 @@ from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import Key, Membership
 from ..interfaces import config as interfaces_config
 from ..interfaces.manager import Addresses, AddressSetter, InterfaceManager
-from ..preflight.checks import PROTOCOL_LEAST, Facts
+from ..preflight.checks import MIN_PROTOCOL, Facts
 from ..preflight.cloned_image import digest
 from ..settings.revisions import Heads, drop_prepared
 from ..version import PROTOCOL, __version__
@@ -46,11 +46,11 @@ class Cluster:
     """
 
     def __init__(
-        self, config: AgentConfig, store: NodeStore, hot: HeartbeatService, setter: AddressSetter | None = None
+        self, config: AgentConfig, store: NodeStore, heartbeat: HeartbeatService, setter: AddressSetter | None = None
     ) -> None:
         self.config = config
         self.store = store
-        self.hot = hot
+        self.heartbeat = heartbeat
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
         self._own = InterfaceManager(config.state_dir, store.record, config.own_addresses == "host", setter)
@@ -86,7 +86,7 @@ class Cluster:
 
     def renew_identity(self) -> None:
         """Give this gateway another node id; it is in no cluster."""
-        self.store.start_anew(self._machine_id(), self._macs())
+        self.store.reset_identity(self._machine_id(), self._macs())
         self.foreign = self._copied = False
 
     def _machine_id(self) -> str:
@@ -94,7 +94,9 @@ class Cluster:
 
     def _macs(self) -> dict[str, str]:
         return {
-            str(port["name"]): str(port["mac"]) for port in self.hot.ports() if port["mac"] and port["kind"] == _CARD
+            str(port["name"]): str(port["mac"])
+            for port in self.heartbeat.ports()
+            if port["mac"] and port["kind"] == _CARD
         }
 
     @property
@@ -160,7 +162,7 @@ class Cluster:
 
     def role(self) -> str:
         """Return ``standalone``, ``passive`` or ``active``."""
-        return self.hot.role
+        return self.heartbeat.role
 
     def signing_key(self) -> Key:
         """Return the key that signs."""
@@ -225,7 +227,7 @@ class Cluster:
         wanted = interfaces_config.stated(heads.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
-                self.hot.apply(self.membership(heads, keys or (), claim))
+                self.heartbeat.apply(self.membership(heads, keys or (), claim))
                 self.store.save_heads(heads, keys)
             except BaseException:
                 self._restore(former)
@@ -238,7 +240,7 @@ class Cluster:
         """Apply the membership again, so that the decision core learns which workers take part in a takeover."""
         with self.state_lock:
             if (membership := self.membership()) is not None:
-                self.hot.apply(membership)
+                self.heartbeat.apply(membership)
 
     def _reapply_shared(self, former: Addresses, present: Addresses) -> None:
         """Apply shared addresses again: they are host addresses only while an own address is in their network."""
@@ -247,13 +249,13 @@ class Cluster:
         if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
             return
         try:
-            self.hot.apply(membership)
+            self.heartbeat.apply(membership)
         except ClusterError as error:  # too late for a rollback
             self.store.record("apply_failed", "warning", "Shared addresses are not placed anew.", [error.message])
 
     def _restore(self, former: Membership | None) -> None:
         try:
-            self.hot.apply(former)
+            self.heartbeat.apply(former)
         except ClusterError as error:
             self.store.record(
                 "restore_failed", "critical", "The former settings cannot be brought back.", [error.message]
@@ -266,7 +268,7 @@ class Cluster:
         """
         former = self.membership()
         try:
-            self.hot.apply(None)
+            self.heartbeat.apply(None)
             self.store.forget_cluster()
         except BaseException:
             self._restore(former)
@@ -277,11 +279,11 @@ class Cluster:
 
     def step_aside(self) -> None:
         """Release everything, as the cluster goes on without this gateway. It stays out until it has left."""
-        self.hot.apply(None)  # before a disk, or a change that is under way, is waited for
+        self.heartbeat.apply(None)  # before a disk, or a change that is under way, is waited for
         with self.state_lock:
             if self.replaced:
                 return
-            self.hot.apply(None)
+            self.heartbeat.apply(None)
             self.store.retire_own_keys()
         found = Replaced()
         self.store.record("was_replaced", "critical", found.message, [found.remedy])
@@ -350,7 +352,7 @@ class Cluster:
             firmware=self.config.firmware_version,
             version=__version__,
             protocol=PROTOCOL,
-            protocol_least=max(PROTOCOL_LEAST, heads.applied.settings.protocol if heads else 0),
+            protocol_least=max(MIN_PROTOCOL, heads.applied.settings.protocol if heads else 0),
             http_port=self.config.http_port,
             heartbeat_port=self.config.heartbeat_port,
             wall_s=time.time(),

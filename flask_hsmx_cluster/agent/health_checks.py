@@ -13,7 +13,7 @@ from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
 #: Less free space than this in the state directory or the database's is ill health, bytes.
-DISK_FREE_LEAST = 50 * 1024 * 1024
+MIN_DISK_FREE = 50 * 1024 * 1024
 #: A database that has not answered by then counts as ill, s.
 DATABASE_TIMEOUT_S = 2.0
 #: PostgreSQL's SSLRequest (protocol manual, 55.7): answered with one byte, before any login.
@@ -30,7 +30,7 @@ def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
         with contextlib.suppress(OSError):
             free.append(shutil.disk_usage(directory).free)
     least = min(free)
-    return least < DISK_FREE_LEAST, f"{least // (1024 * 1024)} MB free"
+    return least < MIN_DISK_FREE, f"{least // (1024 * 1024)} MB free"
 
 
 def database_is_silent(url: str) -> tuple[bool, str]:

@@ -44,11 +44,11 @@ from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-DATABASE_EVERY_S, DISK_EVERY_S = 1.0, 5.0
+DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
 #: Delay before a restarting agent exits, s, so that the caller gets its reply.
 LEAVE_AFTER_S = 0.1
 #: Period of systemd's watchdog ping in recovery mode, s.
-WATCHDOG_EVERY_S = 1.0
+WATCHDOG_INTERVAL_S = 1.0
 #: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
 LOOK_AGAIN_S = 10.0
 #: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
@@ -116,18 +116,18 @@ def run(config: AgentConfig) -> None:
     """Run the agent until SIGTERM or SIGINT, or until it is asked to restart, be it by SIGHUP."""
     try:
         store = NodeStore.open(config)
-        store.demand_sound()
+        store.check_integrity()
     except StoreError as error:
         run_recovery_mode(config, error)
         return
-    clerk = StoreWriter(store)
+    writer = StoreWriter(store)
     jobs = Jobs()
     link = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
     stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
     client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
     loop = HeartbeatLoop(
-        clerk, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=link,
+        writer, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=link,
         synchronous=config.synchronous, services=services, arbiter=client,
     )  # fmt: skip
     arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
@@ -148,7 +148,7 @@ def run(config: AgentConfig) -> None:
     )  # fmt: skip
 
     for role in ("active", "passive"):  # at once: an active gateway must stop pulling files
-        clerk.when(role, partial(jobs.soon, SET_UP))
+        writer.when(role, partial(jobs.soon, SET_UP))
 
     loop.step_aside = service.step_aside
 
@@ -156,7 +156,7 @@ def run(config: AgentConfig) -> None:
         try:
             service.restart()
         except ClusterError as error:
-            clerk.record("restart_refused", "warning",
+            writer.record("restart_refused", "warning",
                          Sentence("The agent was not restarted: %(why)s", why=error.message), (error.remedy,))
 
     signal.signal(signal.SIGHUP, lambda *_: threading.Thread(target=restart, name="restart").start())
@@ -165,10 +165,12 @@ def run(config: AgentConfig) -> None:
     jobs.start_heartbeat(loop.run, ended.set)
     service.start()
     check_disk = partial(report, loop, CauseKind.DISK, lambda: disk_is_low(service.directories()))
-    jobs.every("check the disk", DISK_EVERY_S, check_disk, apart=True)
+    jobs.every("check the disk", DISK_INTERVAL_S, check_disk, apart=True)
     if url := config.database_url:
         check_database = partial(report, loop, CauseKind.DATABASE, lambda: database_is_silent(url))
-        period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_EVERY_S  # SQLite has no server that could fail
+        period_s = (
+            DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
+        )  # SQLite has no server that could fail
         jobs.every("check the database", period_s, check_database, apart=True)
 
     def start_jobs(found: Periodic) -> None:
@@ -198,7 +200,7 @@ def run(config: AgentConfig) -> None:
     if arbiter is not None:
         arbiter.stop()
     link.stop()
-    clerk.close()
+    writer.close()
 
 
 def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
@@ -212,7 +214,7 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     server = ControlServer(config, service)
     server.start()
     until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + LOOK_AGAIN_S
-    while not ended.wait(WATCHDOG_EVERY_S) and boot_time_s() < until:
+    while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:
         notify.ping()
     server.stop()
 

@@ -19,7 +19,7 @@ class AgentStatus(Agent):
     """The verb ``status``, and the part of it that notifications and the log need."""
 
     def status(self) -> dict[str, Any]:
-        snapshot = copy.deepcopy(self._hot.snapshot())
+        snapshot = copy.deepcopy(self._heartbeat.snapshot())
         heads = self._cluster.heads()
         snapshot["node"] = {
             "id": self._cluster.node_id,
@@ -41,7 +41,7 @@ class AgentStatus(Agent):
         if self._services:
             snapshot["node"]["health"] += self._services.health()
         counters = snapshot["counters"]
-        for refusal, count in self._exchange.refused.items():
+        for refusal, count in self._rpc.refused.items():
             counters[f"peer_refused_{refusal.value}"] = count
         return {
             **snapshot,
@@ -60,7 +60,7 @@ class AgentStatus(Agent):
 
     def situation(self) -> dict[str, Any]:
         """Return node, peer, readiness and alarms for notifications. It reads no database and copies little."""
-        seen, heads = self._hot.snapshot(), self._cluster.heads()
+        seen, heads = self._heartbeat.snapshot(), self._cluster.heads()
         found = {key: seen[key] for key in ("node", "peer", "readiness")}
         not_in_force = self._not_in_force(seen["node"]["role"], heads)
         if not_in_force is not None:
@@ -71,7 +71,7 @@ class AgentStatus(Agent):
 
     def _data_status(self, fast: dict[str, Any]) -> dict[str, Any]:
         slow = self._data.status() if self._data else {}
-        return {**slow, **fast, "quarantine": self._desk.quarantine_status() if self._desk else []}
+        return {**slow, **fast, "quarantine": self._data_admin.quarantine_status() if self._data_admin else []}
 
     def _cluster_status(self, heads: Heads) -> dict[str, Any]:
         return {
@@ -107,10 +107,10 @@ class AgentStatus(Agent):
 
     def _all_alarms(self) -> list[dict[str, Any]]:
         heads = self._cluster.heads()
-        return self._hot.alarms() + self._alarms(heads, self._not_in_force(self._hot.role, heads))
+        return self._heartbeat.alarms() + self._alarms(heads, self._not_in_force(self._heartbeat.role, heads))
 
     def _alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> list[dict[str, Any]]:
-        now, quarantine = boot_time_s(), self._desk.alarms() if self._desk else ()
+        now, quarantine = boot_time_s(), self._data_admin.alarms() if self._data_admin else ()
         self._registry.update((*self._membership_alarms(heads, not_in_force), *quarantine), now)
         found = [*self._registry.as_dicts(now), *self._other_managers.registry.as_dicts(now)]
         for manager in self._managers:

@@ -16,7 +16,7 @@ from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import Membership
 from ..heartbeat.worker_clients import ServicesClient, ServicesProcess
 from ..interfaces.manager import AddressSetter
-from ..interfaces.other_managers import WATCH_EVERY_S, ManagersWatch
+from ..interfaces.other_managers import WATCH_INTERVAL_S, ManagersWatch
 from ..linux.clock import boot_time_s
 from ..notify.manager import NotifyManager
 from ..peer import http_client
@@ -43,13 +43,13 @@ from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess
 
 #: Periods of the jobs, s.
-DELIVER_EVERY_S = 5.0
-FINISH_EVERY_S = 10.0
-IN_FORCE_EVERY_S = 5.0
-OWN_ADDRESSES_EVERY_S = 5.0
-PREFERRED_EVERY_S = 5.0
-HOUSEKEEPING_EVERY_S = 60.0
-ALARMS_EVERY_S = 5.0
+DELIVER_INTERVAL_S = 5.0
+FINISH_INTERVAL_S = 10.0
+IN_FORCE_INTERVAL_S = 5.0
+OWN_ADDRESSES_INTERVAL_S = 5.0
+PREFERRED_INTERVAL_S = 5.0
+HOUSEKEEPING_INTERVAL_S = 60.0
+ALARMS_INTERVAL_S = 5.0
 PREFERRED_JOB = "preferred gateway"
 
 
@@ -70,7 +70,7 @@ class Agent(ABC):
         self,
         config: AgentConfig,
         store: NodeStore,
-        hot: HeartbeatService,
+        heartbeat: HeartbeatService,
         job_report: Callable[[], list[dict[str, Any]]] = list,
         post: http_client.Post = http_client.post,
         link: ReplicatorProcess | None = None,
@@ -81,32 +81,32 @@ class Agent(ABC):
         arbiter: ArbiterManager | None = None,
         leave: Callable[[], None] = lambda: None,
     ) -> None:
-        self._config, self._store, self._hot, self._arbiter = config, store, hot, arbiter
+        self._config, self._store, self._heartbeat, self._arbiter = config, store, heartbeat, arbiter
         self._job_report, self._soon, self._leave = job_report, soon, leave
         self._seen_heads: Heads | None = None
-        self._cluster = Cluster(config, store, hot, hand)
-        self._exchange = PeerRPC(self._cluster, post)
-        self._path_mtu = PathMtu(self._cluster, self._exchange, soon)
-        self._data = ReplicationManager(self._cluster, self._exchange, link, hot.listen_to_children) if link else None
+        self._cluster = Cluster(config, store, heartbeat, hand)
+        self._rpc = PeerRPC(self._cluster, post)
+        self._path_mtu = PathMtu(self._cluster, self._rpc, soon)
+        self._data = ReplicationManager(self._cluster, self._rpc, link, heartbeat.listen_to_children) if link else None
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
-        self._revisions = SettingsSync(self._cluster, self._exchange, check_data)
-        self._desk = DataAdmin(self._cluster, self._exchange, link, self._data.seen) if link and self._data else None
+        self._revisions = SettingsSync(self._cluster, self._rpc, check_data)
+        self._data_admin = DataAdmin(self._cluster, self._rpc, link, self._data.seen) if link and self._data else None
         self._services = (
-            ServicesManager(self._cluster, self._exchange, *services, hot.listen_to_children) if services else None
+            ServicesManager(self._cluster, self._rpc, *services, heartbeat.listen_to_children) if services else None
         )
-        self._pppoe = PPPoEManager(self._cluster, self._exchange, self._services) if self._services else None
+        self._pppoe = PPPoEManager(self._cluster, self._rpc, self._services) if self._services else None
         self._conntrack = (
-            ConntrackMonitor(self._cluster, self._exchange, self._services.shown) if self._services else None
+            ConntrackMonitor(self._cluster, self._rpc, self._services.shown) if self._services else None
         )
-        self._notifier = NotifyManager(self._cluster, self._exchange, self.situation)
-        self._firewall = FirewallManager(self._cluster, self._exchange, lambda: bool(self._data and self._data.shared))
+        self._notifier = NotifyManager(self._cluster, self._rpc, self.situation)
+        self._firewall = FirewallManager(self._cluster, self._rpc, lambda: bool(self._data and self._data.shared))
         self._preflight = LocalPreflight(self._cluster, self._firewall, self._path_mtu, self._data, arbiter)
-        self._files = FilesManager(self._cluster, self._exchange, files, soon) if files and config.files else None
+        self._files = FilesManager(self._cluster, self._rpc, files, soon) if files and config.files else None
         data_alarms = self._data.alarms if self._data else list
-        self._renewal = RenewalManager(self._cluster, self._exchange, data_alarms, soon)
-        self._creator = Creator(self._cluster, self._exchange, self._data)
-        self._joining = Joining(self._cluster, self._exchange, post, self._data)
-        self._leaving = Leaving(self._cluster, self._exchange, self._creator, self._hand_over)
+        self._renewal = RenewalManager(self._cluster, self._rpc, data_alarms, soon)
+        self._creator = Creator(self._cluster, self._rpc, self._data)
+        self._joining = Joining(self._cluster, self._rpc, post, self._data)
+        self._leaving = Leaving(self._cluster, self._rpc, self._creator, self._hand_over)
         self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
         self._other_managers = ManagersWatch()
         managers = (self._path_mtu, self._firewall, self._notifier, self._renewal, self._data, self._services,
@@ -116,8 +116,8 @@ class Agent(ABC):
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
         self._started_at = boot_time_s()
         self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
-        self._exchange.handle("hello", lambda _sender, _arguments: {})
-        self._exchange.handle("failover", lambda _sender, _arguments: self._hand_over())
+        self._rpc.handle("hello", lambda _sender, _arguments: {})
+        self._rpc.handle("failover", lambda _sender, _arguments: self._hand_over())
 
     @abstractmethod
     def situation(self) -> dict[str, Any]: ...
@@ -138,7 +138,7 @@ class Agent(ABC):
         if membership is None:
             return
         try:
-            self._hot.apply(membership)
+            self._heartbeat.apply(membership)
         except ClusterError as error:
             self._out_of_force = error
             self._store.store_event(  # the alarm is logged instead
@@ -172,7 +172,7 @@ class Agent(ABC):
         with cluster.state_lock:
             if (membership := self.membership()) is not None:
                 try:
-                    self._hot.apply(membership)
+                    self._heartbeat.apply(membership)
                 except ClusterError as error:
                     self._out_of_force = error
                     return f"waits: {error.message}"
@@ -211,15 +211,15 @@ class Agent(ABC):
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each periodic job, by name; the work returns its result in words."""
         return {
-            "deliver settings": (DELIVER_EVERY_S, self._revisions.deliver),
-            "finish joining": (FINISH_EVERY_S, self._joining.finish),
-            "put settings in force": (IN_FORCE_EVERY_S, self._come_into_force),
-            "own addresses": (OWN_ADDRESSES_EVERY_S, self._cluster.restore_own_addresses),
-            "network managers": (WATCH_EVERY_S, self._look_at_managers),
-            PREFERRED_JOB: (lambda: PREFERRED_EVERY_S if self._has_preferred() else DORMANT_S,
+            "deliver settings": (DELIVER_INTERVAL_S, self._revisions.deliver),
+            "finish joining": (FINISH_INTERVAL_S, self._joining.finish),
+            "put settings in force": (IN_FORCE_INTERVAL_S, self._come_into_force),
+            "own addresses": (OWN_ADDRESSES_INTERVAL_S, self._cluster.restore_own_addresses),
+            "network managers": (WATCH_INTERVAL_S, self._look_at_managers),
+            PREFERRED_JOB: (lambda: PREFERRED_INTERVAL_S if self._has_preferred() else DORMANT_S,
                             self._look_at_preference),
-            "housekeeping": (HOUSEKEEPING_EVERY_S, self._housekeep),
-            "alarms": (ALARMS_EVERY_S, self._log_alarms),
+            "housekeeping": (HOUSEKEEPING_INTERVAL_S, self._housekeep),
+            "alarms": (ALARMS_INTERVAL_S, self._log_alarms),
             **{name: job for manager in self._managers for name, job in manager.periodic_jobs().items()},
         }
 
@@ -227,7 +227,7 @@ class Agent(ABC):
         """Return the jobs that start once the database is shared."""
         return {
             **(self._data.data_jobs() if self._data else {}),
-            **(self._desk.periodic_jobs() if self._desk else {}),
+            **(self._data_admin.periodic_jobs() if self._data_admin else {}),
         }
 
     def when_shared(self, call: Callable[[], None]) -> None:
@@ -259,13 +259,13 @@ class Agent(ABC):
         if not self._has_preferred():
             return "no gateway is preferred"
         why = "a renewal or an upgrade is under way" if self._renewal.under_way() else ""
-        self._hot.block_return(why)
+        self._heartbeat.block_return(why)
         return why or "nothing speaks against a return"
 
     def _restore_maintenance(self) -> None:
         left_s = min(self._maintenance_left_s(), MAX_MAINTENANCE_S)
         if left_s > 0:
-            self._hot.restore_maintenance(left_s)
+            self._heartbeat.restore_maintenance(left_s)
 
     def _maintenance_left_s(self) -> float:
         until = self._store.maintenance_until()

@@ -37,7 +37,7 @@ SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
 #: The sender's own timeout is this much shorter, s.
 EARLIER_S = 10.0
 #: Limit on the sender's output, bytes.
-OUTPUT_MOST = 65536
+MAX_OUTPUT = 65536
 #: Processes that talk to the outside run without the agent's capabilities.
 BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
 #: The certificate probe is killed after this time, s. Its own timeout is shorter.
@@ -311,7 +311,7 @@ class SenderProcess:
             return False, "Sending took too long."
         with self._output:
             self._output.seek(0)
-            return self._read(self._output.read(OUTPUT_MOST))
+            return self._read(self._output.read(MAX_OUTPUT))
 
     def wait(self) -> tuple[bool, str]:
         """Wait for the result, and return it."""
@@ -338,7 +338,7 @@ class SenderProcess:
 
 def _in_memory() -> BinaryIO:
     """Return an in-memory file: the request contains a password."""
-    return os.fdopen(file_io.create("hsmx-cluster-notify"), "w+b")
+    return os.fdopen(file_io.memory_file("hsmx-cluster-notify"), "w+b")
 
 
 def look(where: str) -> Certificate:

@@ -17,14 +17,14 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..errors import ClusterError
-from ..http_tls import read_body, why_failed
+from ..http_tls import handshake_failure, read_body
 from ..sentence import Sentence
 from .config import ArbiterConfig, address_of
 
 #: Timeout for each of connect, handshake and reply, per member.
 STEP_S = 0.4
 #: Longest answer, bytes.
-ANSWER_MOST = 64 * 1024
+MAX_ANSWER = 64 * 1024
 #: The key that the health probe reads. It need not exist.
 PROBE_KEY = "/hsmx-cluster/"
 
@@ -136,17 +136,17 @@ class Etcd:
     def _ask_one(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
         try:
-            return self._exchange(path, request)
+            return self._rpc(path, request)
         except ConnectionError:
             if not used_before:
                 raise NoAnswer("closes the connection") from None
         self.close()  # the server may have closed an idle connection
         try:
-            return self._exchange(path, request)
+            return self._rpc(path, request)
         except ConnectionError:
             raise NoAnswer("closes the connection") from None
 
-    def _exchange(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def _rpc(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
             self._connection = self._connect()
         connection = self._connection
@@ -154,7 +154,7 @@ class Etcd:
             with _bounded(connection.sock, self._step_s):
                 connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
                 with connection.getresponse() as answer:
-                    content = read_body(answer, ANSWER_MOST + 1)
+                    content = read_body(answer, MAX_ANSWER + 1)
                     status = answer.status
         except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):  # also: http.client.RemoteDisconnected
             raise ConnectionError from None
@@ -164,7 +164,7 @@ class Etcd:
             raise NoAnswer("does not answer in time") from None
         except OSError as error:
             raise NoAnswer(Sentence("breaks off (%(error)s)", error=_error_text(error))) from None
-        if len(content) > ANSWER_MOST:
+        if len(content) > MAX_ANSWER:
             raise NoAnswer("answers more than etcd does")
         if status != 200:
             raise NoAnswer(Sentence("answers %(status)s%(content)s", status=status, content=_reason(content)))
@@ -202,7 +202,7 @@ class Etcd:
             if isinstance(error, TimeoutError):
                 raise NoAnswer("does not answer in time") from None
             if isinstance(error, OSError):
-                raise NoAnswer(why_failed(error)) from None
+                raise NoAnswer(handshake_failure(error)) from None
             raise
         connection = http.client.HTTPConnection(host, port)
         connection.sock = encrypted

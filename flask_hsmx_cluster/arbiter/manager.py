@@ -15,7 +15,7 @@ from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from .config import ArbiterConfig
 
-SET_UP_EVERY_S = 2.0
+SET_UP_INTERVAL_S = 2.0
 SET_UP_TIMEOUT_S = 5.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
 AWAY_ALARM_S = 15.0
@@ -35,7 +35,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         self._stated, self._client = stated, client
 
     def periodic_jobs(self) -> Periodic:
-        return {"arbiter": (SET_UP_EVERY_S, self.set_up)}
+        return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
 
     def _first_set_up(self) -> None:
         self.set_up(START_TIMEOUT_S)

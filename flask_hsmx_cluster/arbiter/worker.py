@@ -15,12 +15,12 @@ from typing import Any
 
 from ..errors import ClusterError, ConfigError
 from ..linux.clock import boot_time_s
-from ..worker import AgentSocket, lines_to_agent
+from ..worker import AgentSocket, sockets_to_agent
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
 
 #: Probe interval while idle.
-LOOK_EVERY_S = 5.0
+LOOK_INTERVAL_S = 5.0
 
 
 class ArbiterWorker:
@@ -50,7 +50,7 @@ class ArbiterWorker:
                     later = {other["verb"] for other in waiting[number + 1 :] if other}
                     if request and not (request["verb"] == "ask" and later & {"ask", "leave"}):
                         self._carry_out(request)
-            probe_at = boot_time_s() + LOOK_EVERY_S
+            probe_at = boot_time_s() + LOOK_INTERVAL_S
 
     def _read(self, channel: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
         while (message := channel.read()) is not None:
@@ -126,7 +126,7 @@ class ArbiterWorker:
 
 
 def main() -> None:
-    process = ArbiterWorker(*lines_to_agent())
+    process = ArbiterWorker(*sockets_to_agent())
     try:
         process.run()
     finally:

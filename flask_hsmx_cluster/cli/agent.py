@@ -30,7 +30,7 @@ CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
 MEMORY = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
 #: Polling interval for the new agent, and the extra time allowed for its first answer, s.
-LOOK_EVERY_S, FIRST_ANSWER_S = 0.1, 5.0
+LOOK_INTERVAL_S, FIRST_ANSWER_S = 0.1, 5.0
 
 
 @cluster.group("agent", invoke_without_command=True)
@@ -50,7 +50,7 @@ def _restart(within_s: int | None, as_json: bool) -> None:
     asked = time.monotonic()
     within_s = call("restart", **({} if within_s is None else {"within_s": within_s}))["within_s"]
     while True:
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(LOOK_INTERVAL_S)
         took_s = time.monotonic() - asked
         try:
             node = call("status")["node"]
@@ -101,7 +101,7 @@ def run_agent() -> NoReturn:
     config = agent_config(hook_runner())
     demand_directory(Path(config.state_dir))
     text = config.to_json().encode()
-    descriptor = file_io.create("hsmx-cluster-config", inherited=True)
+    descriptor = file_io.memory_file("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "wb", closefd=False) as file:
         file.write(text)
     os.lseek(descriptor, 0, os.SEEK_SET)

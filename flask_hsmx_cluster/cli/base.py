@@ -20,7 +20,7 @@ from ..extension import state
 from ..logs import to_journal
 from ..settings import fields, parsing, rules
 from ..settings import model as settings
-from ..settings.values import Json as Json
+from ..settings.values import Json
 from ..text import status as words
 from ..translate import gettext as _
 from ..verbs import Argument

@@ -168,7 +168,7 @@ def status(as_json: bool) -> None:
         return print_json(found)
     here = found["node"]
     say(f"{here['name']}: {words.role(here['role'])}. {words.because(found)}".rstrip())
-    for line in filter(None, (words.headline(found), words.other(found), words.describe(found))):
+    for line in filter(None, (words.headline(found), words.other(found), words.preference_status(found))):
         say(line)
     if found["cluster"] is not None:
         _print_cluster(found)
@@ -260,8 +260,8 @@ def _operator() -> str:
 def take_over(by: str, yes: bool, as_json: bool) -> None:
     """Take over although the other gateway may still serve: only where this one waits for it."""
     before = call("status")
-    if not yes and words.possible(before):
-        for line in words.plan(before):
+    if not yes and words.may_take_over(before):
+        for line in words.take_over_plan(before):
             say(f"- {line}", err=as_json)
         name = before["peer"]["name"]
         if click.prompt(_("Type the other gateway's name to take over all the same"), err=as_json) != name:

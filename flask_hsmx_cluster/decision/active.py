@@ -11,7 +11,7 @@ from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, 
 from .evidence import PortEvidence
 from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import Standing
-from .takeover import YIELD_MOST_S
+from .takeover import MAX_YIELD_S
 
 if TYPE_CHECKING:
     from .core import Core
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 #: Offers and grants are repeated this often, s, for a lossy cable.
 HANDOVER_REPEAT_S = 0.02
 #: A handover that has not succeeded by then has failed, s.
-HANDOVER_MOST_S = 0.5
+MAX_HANDOVER_S = 0.5
 #: Minimum interval between events about a failed health failover, s.
-FAILURE_NOTED_EVERY_S = 60.0
+FAILURE_NOTED_INTERVAL_S = 60.0
 #: A difference in reaching the reference addresses must last this long, s. Each gateway probes them once a second, so
 #: one notices a common fault earlier.
 ASKED_APART_S = 3.0
@@ -167,7 +167,7 @@ class Active:
         handover.next_at = core.now + HANDOVER_REPEAT_S
         if core.takeover.yielding:
             return  # that step has its own timeout
-        most_s = HANDOVER_MOST_S + (YIELD_MOST_S if core.plan.data else 0) + core.takeover.services_timeout_s()
+        most_s = MAX_HANDOVER_S + (MAX_YIELD_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
             asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
             self.end_handover(False,
@@ -216,7 +216,7 @@ class Active:
         if self.handover:
             core.do(HandoverEnded(ok, text, core.now - self.handover.started))
             asked = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
-            if not ok and (asked or core.now - self._failure_noted > FAILURE_NOTED_EVERY_S):
+            if not ok and (asked or core.now - self._failure_noted > FAILURE_NOTED_INTERVAL_S):
                 self._failure_noted = core.now
                 core.note("handover_failed", "warning", text)
             before, self.handover = self.handover, None

@@ -12,18 +12,18 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from .active import HANDOVER_REPEAT_S
-from .arbiter import ANSWER_MOST_S
+from .arbiter import MAX_ANSWER_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
 from .passive import (
     GATE_LEASES,
-    OVERDUE_PROBE_EVERY_S,
-    PROBE_EVERY_S,
-    TAIL_LEAST_S,
-    TAIL_MOST_S,
+    MAX_TAIL_S,
+    MIN_TAIL_S,
+    OVERDUE_PROBE_INTERVAL_S,
+    PROBE_INTERVAL_S,
     WAIT_PROBES_PER_S,
 )
-from .takeover import PROMOTE_MOST_S, SERVICES_MOST_S, YIELD_MOST_S
+from .takeover import MAX_PROMOTE_S, MAX_SERVICES_S, MAX_YIELD_S
 
 
 class Fault(Enum):
@@ -75,7 +75,7 @@ class Site:
     @property
     def services_s(self) -> float:
         """The longest wait for services and hooks, each time that they are waited for."""
-        return min(SERVICES_MOST_S, self.timing.lease_s / 2) if self.services else 0.0
+        return min(MAX_SERVICES_S, self.timing.lease_s / 2) if self.services else 0.0
 
 
 @dataclass(frozen=True)
@@ -137,7 +137,7 @@ def carrier(site: Site) -> Step:
 
 def tail_s(site: Site) -> float:
     """The wait for the last answer of a probe round: twice the usual round trip, within bounds."""
-    return min(max(4 * site.message_s, TAIL_LEAST_S), TAIL_MOST_S)
+    return min(max(4 * site.message_s, MIN_TAIL_S), MAX_TAIL_S)
 
 
 def burst_s(site: Site) -> float:
@@ -152,7 +152,7 @@ def burst(site: Site) -> Step:
 
 def ready(site: Site) -> tuple[Step, ...]:
     """The timeouts before the addresses are claimed."""
-    data = Step("database", "at most 100 ms until it is writable", PROMOTE_MOST_S)
+    data = Step("database", "at most 100 ms until it is writable", MAX_PROMOTE_S)
     services = Step("services that come first", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
@@ -160,7 +160,7 @@ def ready(site: Site) -> tuple[Step, ...]:
 def given_up(site: Site) -> tuple[Step, ...]:
     """The timeouts of a handover before the addresses are released."""
     services = Step("services that end first", "at most 1 s, or half a lease", site.services_s)
-    data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_MOST_S)
+    data = Step("last writes", "at most 200 ms until they are confirmed", MAX_YIELD_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
@@ -168,7 +168,7 @@ def unanswered(site: Site) -> Step:
     """From the end of the lease in the kernel to a full probe round without an answer."""
     timing = site.timing
     seconds = (
-        OVERDUE_PROBE_EVERY_S
+        OVERDUE_PROBE_INTERVAL_S
         + max(timing.burst_probes - 2, 0) * (timing.burst_spacing_s + site.late_s)
         + 2 * (tail_s(site) + site.late_s)
     )
@@ -177,12 +177,12 @@ def unanswered(site: Site) -> Step:
 
 
 def unseen(site: Site) -> Step:
-    seconds = max((UNSEEN_PROBES + 1) * PROBE_EVERY_S, site.timing.path_down_s)
+    seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
     return Step("questions in vain", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
 def unseen_alive(site: Site) -> Step:
-    seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_EVERY_S
+    seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
     return Step("questions in vain, while heartbeats come", "21 × 0.5 s", seconds)
 
 
@@ -292,7 +292,9 @@ def _boot_together(site: Site) -> Bound:
 def _boot_alone(site: Site) -> Bound:
     timing = site.timing
     listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
-    again_s = max(timing.lease_s / 4, timing.burst_probes / WAIT_PROBES_PER_S) + min(timing.interval_s, PROBE_EVERY_S)
+    again_s = max(timing.lease_s / 4, timing.burst_probes / WAIT_PROBES_PER_S) + min(
+        timing.interval_s, PROBE_INTERVAL_S
+    )
     none = (
         Step("listening alone", "boot hold, or 3 leases if that is longer and no guest is heard", listen_s),
         Step("the next try", "the longer of a quarter of the lease and ping pongs ÷ 5 s, and a heartbeat", again_s),
@@ -356,7 +358,7 @@ def bound(fault: Fault, site: Site) -> Bound:
     found = BOUNDS[fault](site)
     if site.arbiter is ArbiterUse.NONE:
         return found
-    answer = Step("the arbiter's answer", "at most 1 s", ANSWER_MOST_S)
+    answer = Step("the arbiter's answer", "at most 1 s", MAX_ANSWER_S)
     formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
     proof = Step("the other one's last proof", formula, site.timing.give_up_s)
     required = site.arbiter is ArbiterUse.REQUIRED

@@ -16,9 +16,9 @@ DEGRADE_AFTER_S = 0.4
 #: With slow heartbeats, a silent peer gets two intervals (one heartbeat may be lost) plus this time, s.
 LOST_AFTER_S = 0.2
 #: Time for the peer to acknowledge asynchronous commits, s. Otherwise it could take over unaware of missing data.
-CONSENT_MOST_S = 0.2
+MAX_CONSENT_S = 0.2
 #: A request without an answer after this time was lost with the worker, s.
-ANSWER_MOST_S = 2.0
+MAX_ANSWER_S = 2.0
 
 
 class DatabaseState:
@@ -64,7 +64,7 @@ class DatabaseState:
         if not core.leading() or not core.plan.peer:
             return
         self.caught_up = event.caught_up
-        lost = self._asked is not None and core.now - self._asked_at > ANSWER_MOST_S
+        lost = self._asked is not None and core.now - self._asked_at > MAX_ANSWER_S
         if self._refused or lost:  # retry only now: a full disk keeps refusing
             self._asked, self._refused = None, False
         if not core.plan.synchronous:
@@ -116,7 +116,7 @@ class DatabaseState:
             )
             core.send(MessageType.BEAT)
         if self._consent_until == NEVER:
-            self._consent_until = core.now + CONSENT_MOST_S
+            self._consent_until = core.now + MAX_CONSENT_S
         self.go_on_alone()
 
     def go_on_alone(self) -> None:

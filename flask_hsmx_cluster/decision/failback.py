@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 #: A failback has succeeded if the preferred gateway keeps the role this long, s.
 HELD_S = 24 * 3600.0
 #: The delay is not doubled beyond this, s.
-DELAY_MOST_S = 24 * 3600.0
+MAX_DELAY_S = 24 * 3600.0
 
 
 class Failback:
@@ -43,7 +43,7 @@ class Failback:
     def delay_s(self) -> float:
         """Return how long the peer must be well now, s."""
         delay_s = self.core.plan.preferred_delay_s
-        return max(delay_s, min(delay_s * 2.0**self.failed, DELAY_MOST_S))
+        return max(delay_s, min(delay_s * 2.0**self.failed, MAX_DELAY_S))
 
     def left_s(self) -> float | None:
         """Return how long until the role is handed back, s; None if that is not in sight."""

@@ -19,7 +19,7 @@ MISSED_BEATS = 2.5
 #: The peer's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
 SIGNS_WITHIN_S = 3.0
 #: Unsigned MACs kept per port. One is enough for an alarm, and a guest can forge any number.
-UNSIGNED_MOST = 8
+MAX_UNSIGNED = 8
 #: The dead time is longer than the longest stall seen by this factor.
 STALL_MARGIN = 1.25
 #: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow failovers forever.
@@ -80,7 +80,7 @@ class Lan:
         elif not port.was_peers(event.mac, core.now):
             if event.mac == port.conflict_mac and port.conflict(core.now):
                 port.conflict_at = core.now
-            elif len(port.unsigned) < UNSIGNED_MOST:
+            elif len(port.unsigned) < MAX_UNSIGNED:
                 port.unsigned.setdefault(event.mac, (core.now, event.address))
             self._name_conflicts(port)
             if core.role is Role.ACTIVE and core.now - port.conflict_announced_at >= CONFLICT_ANNOUNCE_S:

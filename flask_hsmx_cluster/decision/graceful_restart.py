@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from .core import Core
 
 #: Time allowed for the new process, s: default, minimum and maximum.
-RESTART_S, RESTART_LEAST_S, RESTART_MOST_S = 15, 5, 60
+RESTART_S, MIN_RESTART_S, MAX_RESTART_S = 15, 5, 60
 #: Timeout for extending the write lease, s. After it, the database refuses writes until the new agent runs.
-KEEP_MOST_S = 0.3
+MAX_KEEP_S = 0.3
 #: Longest time from offer to shutdown notice, s. A peer that misses the notice waits this much longer.
 OFFER_MARGIN_S = 2.0
 #: The refusal if neither the peer nor a required arbiter confirms this gateway.
@@ -31,7 +31,7 @@ GOODBYES = 3
 
 def reported_lease_s(beat: Heartbeat) -> float:
     """Return the remaining lease that the peer reports, capped at the longest possible lease, s."""
-    return min(beat.lease_left_ms / 1000, RESTART_MOST_S + OFFER_MARGIN_S)
+    return min(beat.lease_left_ms / 1000, MAX_RESTART_S + OFFER_MARGIN_S)
 
 
 class Restart:
@@ -84,7 +84,7 @@ class Restart:
             return
         self.agreed = True
         if self.core.data.writable:
-            self.timeout_at = self.core.now + KEEP_MOST_S
+            self.timeout_at = self.core.now + MAX_KEEP_S
             self.core.do(KeepData(self.core.term, self.within_s))
         else:
             self._extend()

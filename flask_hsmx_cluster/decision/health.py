@@ -13,7 +13,7 @@ BETTER_AFTER_S = 5.0
 DATABASE_AWAY_S = 10.0
 #: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
 MOVE_WAIT_S = 60.0
-MOVE_WAIT_MOST_S = 3600.0
+MAX_MOVE_WAIT_S = 3600.0
 
 
 @dataclass
@@ -65,13 +65,13 @@ class FailoverDamping:
 
     def moved(self, now: float, causes: frozenset[Cause]) -> None:
         """Record a health failover, on both gateways. ``causes`` are those of the formerly active one."""
-        if now - self.not_before > MOVE_WAIT_MOST_S:
+        if now - self.not_before > MAX_MOVE_WAIT_S:
             self.wait_s = 0.0
-        self.wait_s = min(max(MOVE_WAIT_S, self.wait_s * 2), MOVE_WAIT_MOST_S)
+        self.wait_s = min(max(MOVE_WAIT_S, self.wait_s * 2), MAX_MOVE_WAIT_S)
         self.not_before = now + self.wait_s
         self._last = _gravity(causes)
         self.in_vain = common_causes(causes)
-        self._in_vain_until = self.not_before if self.wait_s < MOVE_WAIT_MOST_S else float("inf")
+        self._in_vain_until = self.not_before if self.wait_s < MAX_MOVE_WAIT_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
         """Reset after an operator's failover. The causes present at that time do not move the role back."""

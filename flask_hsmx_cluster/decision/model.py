@@ -146,7 +146,7 @@ class Term:
 
 NO_TERM = Term(0, "")
 #: The highest counter: eight bytes on the wire and SQLite's and PostgreSQL's integers can hold twice as much.
-MOST_TERM = 2**62
+MAX_TERM = 2**62
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..sentence import Sentence
 from . import tables
-from .active import GRANTED_WORDS, HANDOVER_MOST_S
+from .active import GRANTED_WORDS, MAX_HANDOVER_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
 from .model import (
@@ -29,26 +29,26 @@ if TYPE_CHECKING:
     from .core import Core
 
 #: Interval of the regular probes of the virtual IPs, s (hard case ``dead_lan``).
-PROBE_EVERY_S = 0.5
+PROBE_INTERVAL_S = 0.5
 #: Probe interval in a hold, s. ARP inspection disables a port at 15 packets a second (hard case ``announcements``). The
 #: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/deciding.md).
-HOLD_PROBE_EVERY_S = 0.5
+HOLD_PROBE_INTERVAL_S = 0.5
 #: Probe rate while waiting. Each probe is one frame per address.
 WAIT_PROBES_PER_S = 5
 #: Probe interval while the peer's kernel is about to end the lease, s.
-EXPIRY_PROBE_EVERY_S = 0.045
+EXPIRY_PROBE_INTERVAL_S = 0.045
 #: Most leases are gone this long after their end, s. Probing then slows down, to stay below 50 frames a second.
-OVERDUE_S, OVERDUE_PROBE_EVERY_S = 0.55, 0.075
+OVERDUE_S, OVERDUE_PROBE_INTERVAL_S = 0.55, 0.075
 #: An address that answered this shortly before a hold counts as seen in it, s.
 SEEN_BEFORE_S = 1.0
 #: Probe interval while the peer's machine may only be stalled, s.
-STALL_PROBE_EVERY_S = 0.2
+STALL_PROBE_INTERVAL_S = 0.2
 #: Bounds of the wait for the answer to a round's last probe, s.
-TAIL_LEAST_S, TAIL_MOST_S = 0.005, 0.1
+MIN_TAIL_S, MAX_TAIL_S = 0.005, 0.1
 #: Without any sign of the peer for this many leases, gates open (hard case ``gates``).
 GATE_LEASES = 3
 #: Wait for the winner of a tie between two passive gateways, s. Its kernel may refuse the addresses.
-TIE_PATIENCE_S = 2.0
+TIE_TIMEOUT_S = 2.0
 #: A probe round that is evaluated this late is repeated, s: our own port may have recovered meanwhile.
 ANSWERS_STALE_S = 0.1
 #: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
@@ -201,7 +201,7 @@ class Passive:
         elif core.terms.used_up():
             reason = "the numbers of reigns are used up"
         if not reason:
-            self.ready_until = core.now + HANDOVER_MOST_S
+            self.ready_until = core.now + MAX_HANDOVER_S
         core.do(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
 
     def step(self) -> None:
@@ -215,8 +215,8 @@ class Passive:
         if self.hold:
             self._hold_step(self.hold)
             return
-        if core.now >= self.next_probe - (PROBE_EVERY_S / 4 if core.beats_now else 0):
-            self.next_probe = core.now + PROBE_EVERY_S
+        if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.beats_now else 0):
+            self.next_probe = core.now + PROBE_INTERVAL_S
             if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
@@ -281,7 +281,7 @@ class Passive:
 
     def patience_s(self) -> float:
         """Return how long the loser of a tie waits for the winner to claim."""
-        return TIE_PATIENCE_S + 4 * self.core.plan.timing.interval_s
+        return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
 
     def begin_burst(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
         core = self.core
@@ -305,7 +305,7 @@ class Passive:
             burst.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
-            burst.next_at = min(core.now + STALL_PROBE_EVERY_S, core.peer_at + core.stalls.dead_time_s())
+            burst.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
         elif core.now > burst.next_at + ANSWERS_STALE_S and not burst.repeated:
             self.begin_burst(burst.reason, burst.sure, burst.heard, repeated=True)
         else:
@@ -315,7 +315,7 @@ class Passive:
     def _tail_s(self) -> float:
         """The last probe of a probe round is given twice the usual round trip of the slowest path, within bounds."""
         slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
-        return min(max(2 * slowest, TAIL_LEAST_S), TAIL_MOST_S)
+        return min(max(2 * slowest, MIN_TAIL_S), MAX_TAIL_S)
 
     def _judge(self, burst: ProbeRound) -> None:
         core, timing = self.core, self.core.plan.timing
@@ -392,7 +392,7 @@ class Passive:
         if tables.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
             core.claim(burst.reason, tuple(self._reading_words(name, seen, burst) for name, seen in readings.items()))
         else:
-            self.ask_listener_at = core.now + TIE_PATIENCE_S
+            self.ask_listener_at = core.now + TIE_TIMEOUT_S
 
     def _adopt(self, burst: ProbeRound) -> None:
         core = self.core
@@ -485,7 +485,7 @@ class Passive:
         last = all(port.unanswered >= questions for port in readable)
         hold.next_probe = core.now + (timing.burst_spacing_s if doubt and not last else self._tail_s())
         if core.now < hold.expiry:
-            hold.next_probe = min(core.now + HOLD_PROBE_EVERY_S, max(hold.expiry, hold.next_probe))
+            hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
 
     def take_over(self, event: TakeOverRequested) -> None:
         """Claim on an operator's request, although the peer may still be serving."""
@@ -521,8 +521,8 @@ class Passive:
     def _hold_pace_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
         if not 0 <= late_s < self.core.restart.peer_grace_s():
-            return HOLD_PROBE_EVERY_S
-        return EXPIRY_PROBE_EVERY_S if late_s < OVERDUE_S else OVERDUE_PROBE_EVERY_S
+            return HOLD_PROBE_INTERVAL_S
+        return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
 
     def _arp_alone_is_not_enough(self) -> bool:
         """Return whether ARP answers are suspect: heartbeats used to work here, or the peer's MAC is unknown."""

@@ -101,7 +101,7 @@ class Standing:
 
 
 #: The accepted probability that silence is random loss, and the maximum number of probes.
-BY_CHANCE, QUESTIONS_MOST = 1e-5, 10
+BY_CHANCE, MAX_QUESTIONS = 1e-5, 10
 
 
 def questions(lost: float, least: int) -> int:
@@ -111,7 +111,7 @@ def questions(lost: float, least: int) -> int:
     :param least: the number without loss.
     """
     count, unanswered = least, 1 - (1 - lost) ** 2
-    while unanswered**count > BY_CHANCE and count < QUESTIONS_MOST:
+    while unanswered**count > BY_CHANCE and count < MAX_QUESTIONS:
         count += 1
     return count
 

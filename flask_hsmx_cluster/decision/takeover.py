@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING
 
 from ..sentence import Sentence
 from . import events
-from .model import MOST_TERM, NEVER, Term
+from .model import MAX_TERM, NEVER, Term
 
 if TYPE_CHECKING:
     from .core import Core
 
 #: Timeouts of the steps, s.
-PROMOTE_MOST_S = 0.1
-YIELD_MOST_S = 0.2
-SERVICES_MOST_S = 1.0
+MAX_PROMOTE_S = 0.1
+MAX_YIELD_S = 0.2
+MAX_SERVICES_S = 1.0
 #: Terms reserved on disk at a time, and the remainder at which more are reserved.
 TERM_BLOCK = 10
 TERMS_LOW = 5
@@ -55,7 +55,7 @@ class Takeover:
         """Begin with the database. ``peer_released``: the peer's active-only services have certainly stopped."""
         self._peer_released = peer_released
         if self.core.plan.data:
-            self._enter(State.PROMOTING_DATABASE, PROMOTE_MOST_S)
+            self._enter(State.PROMOTING_DATABASE, MAX_PROMOTE_S)
             self.core.do(events.PromoteData(self.core.term))
         else:
             self._prepare_services()
@@ -90,7 +90,7 @@ class Takeover:
     def _yield_database(self) -> None:
         if self.core.data.writable:
             self.core.data.writable = False
-            self._enter(State.YIELDING_DATABASE, YIELD_MOST_S)
+            self._enter(State.YIELDING_DATABASE, MAX_YIELD_S)
             self.core.do(events.YieldData())
         else:
             self._finish_handover(True, "")
@@ -156,10 +156,10 @@ class Takeover:
             return
         if self.state is State.PROMOTING_DATABASE:
             core.note("data_late", "warning", "The addresses did not wait any longer for the database",
-                      (Sentence("%(ms)s ms have passed", ms=f"{PROMOTE_MOST_S * 1000:.0f}"),))
+                      (Sentence("%(ms)s ms have passed", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),))
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
-            self.database_yielded(events.DataYielded(False, f"not within {YIELD_MOST_S * 1000:.0f} ms"))
+            self.database_yielded(events.DataYielded(False, f"not within {MAX_YIELD_S * 1000:.0f} ms"))
 
     def check_services_timeout(self) -> None:
         core = self.core
@@ -173,7 +173,7 @@ class Takeover:
 
     def services_timeout_s(self) -> float:
         """Return at most half a lease: the write lease is already granted, and must outlast the wait."""
-        return min(SERVICES_MOST_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
+        return min(MAX_SERVICES_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
 
     @property
     def yielding(self) -> bool:
@@ -194,7 +194,7 @@ class Terms:
 
     def used_up(self) -> bool:
         """Return whether the counter is exhausted. It is never reset within a cluster."""
-        return self._next > MOST_TERM
+        return self._next > MAX_TERM
 
     def take(self) -> Term:
         """Return the next term and mark it as used."""
@@ -210,8 +210,8 @@ class Terms:
         A peer reports no term after a power cut, but the next term must still follow its last one.
         """
         self._next = max(self._next, term.counter + 1)
-        if self._next + TERMS_LOW > self._reserving and self._reserving < MOST_TERM:
-            self._reserving = min(self._next + TERM_BLOCK, MOST_TERM)
+        if self._next + TERMS_LOW > self._reserving and self._reserving < MAX_TERM:
+            self._reserving = min(self._next + TERM_BLOCK, MAX_TERM)
             self.core.do(events.ReserveTerms(self._reserving))
 
     def reserved(self, event: events.TermsReserved) -> None:

@@ -23,17 +23,17 @@ NEVER = (
     TEMPORARY, STAGING,
 )  # fmt: skip
 #: Maximum number of trees, and of patterns per tree.
-TREES_MOST, PATTERNS_MOST = 16, 100
+MAX_TREES, MAX_PATTERNS = 16, 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
 #: Default and maximum of the file size limit, MB.
-FILE_MB, FILE_MOST_MB = 1024, 1024 * 1024
+FILE_MB, MAX_FILE_MB = 1024, 1024 * 1024
 #: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
 _NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
 #: Places below which no tree may lie either.
 _NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
 #: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
-PATH_MOST, PATHS_MOST = 1000, 200
+MAX_PATH, MAX_PATHS = 1000, 200
 Way = Literal["ssh", "rsync"]
 #: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
 FIRST_WITH_SSH = (5, 2, 3)
@@ -112,13 +112,13 @@ class Tree:
         if self.name == "global":  # a section of rsync's own
             raise self._refuse("this name is taken", "Choose another one.")
         self._check_path()
-        if not isinstance(self.exclude, tuple) or len(self.exclude) > PATTERNS_MOST:
-            raise self._refuse(f"exclude must be a list of at most {PATTERNS_MOST} names", "For example ['*.tmp'].")
+        if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
+            raise self._refuse(f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp'].")
         for pattern in self.exclude:
             if problem := check_pattern(pattern):
                 raise self._refuse(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
-        if type(self.file_mb) is not int or not 1 <= self.file_mb <= FILE_MOST_MB:
-            raise self._refuse(f"file_mb must be a whole number from 1 to {FILE_MOST_MB}", "It is in MB.")
+        if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
+            raise self._refuse(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
     def _check_path(self) -> None:
         path = self.path
@@ -199,8 +199,8 @@ def check_together(trees: tuple[Tree, ...]) -> None:
 
     :raises ConfigError: they cannot be declared together.
     """
-    if len(trees) > TREES_MOST:
-        raise ConfigError(f"Files: more than {TREES_MOST} directories are declared.", "Declare one above them.")
+    if len(trees) > MAX_TREES:
+        raise ConfigError(f"Files: more than {MAX_TREES} directories are declared.", "Declare one above them.")
     names = [tree.name for tree in trees]
     for name in sorted(name for name in set(names) if names.count(name) > 1):
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
@@ -213,7 +213,7 @@ def check_together(trees: tuple[Tree, ...]) -> None:
 
 def is_inside(path: object) -> bool:
     """Return whether a path from the peer is relative, canonical, and stays inside its tree."""
-    if not isinstance(path, str) or not 0 < len(path) <= PATH_MOST or "\0" in path:
+    if not isinstance(path, str) or not 0 < len(path) <= MAX_PATH or "\0" in path:
         return False
     try:
         path.encode()
@@ -222,9 +222,9 @@ def is_inside(path: object) -> bool:
     return all(part not in ("", ".", "..") for part in path.split("/"))
 
 
-def tellable(paths: set[bytes] | None) -> list[str] | None:
+def reportable_paths(paths: set[bytes] | None) -> list[str] | None:
     """Return changed paths for a message to the peer; None: it must scan the whole tree."""
-    if paths is None or len(paths) > PATHS_MOST:
+    if paths is None or len(paths) > MAX_PATHS:
         return None
     try:
         found = [path.decode() for path in sorted(paths)]

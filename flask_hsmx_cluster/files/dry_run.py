@@ -7,13 +7,13 @@ from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 
 #: Deleting more files than this needs approval.
-DELETIONS_MOST = 1000
+MAX_DELETIONS = 1000
 #: So does deleting more than this fraction of the local files.
 DELETIONS_PART = 0.2
 #: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
 DELETIONS_WITHIN_S, EVERYDAY = 60.0, 10
 #: Disk space to keep free, bytes.
-ROOM_LEFT = 64 * 1024 * 1024
+RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
 _DONE = re.compile(r"(recv|del\.) +([0-9]{1,19}) (.*)", re.DOTALL)
 _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
@@ -85,12 +85,12 @@ def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0,
         together, lately = deletions, 0
     if deletions <= allowed or together <= 1:
         return False
-    return asked or together > DELETIONS_MOST or together > DELETIONS_PART * (here + lately)
+    return asked or together > MAX_DELETIONS or together > DELETIONS_PART * (here + lately)
 
 
 def has_space(size: int, free: int) -> bool:
     """Return whether ``size`` bytes fit into ``free`` bytes. Old and new versions of a file briefly coexist."""
-    return size + ROOM_LEFT <= free
+    return size + RESERVED_BYTES <= free
 
 
 def progress(line: str) -> tuple[int, int] | None:

@@ -28,25 +28,25 @@ from ..preflight.checks import routes_between
 from ..sentence import Sentence
 from . import status
 from .config import Files, Tree, Way, way
-from .dry_run import DELETIONS_MOST, DELETIONS_PART
+from .dry_run import DELETIONS_PART, MAX_DELETIONS
 from .preflight import host_key, login_problem
 from .status import Seen, tree_state
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
 SET_UP, CHANGES, COMPARE, WHOLE = "files: set-up", "files: changes", "files: compare", "files: full pass"
-SET_UP_EVERY_S = 1.0
-COMPARE_EVERY_S = 15.0
+SET_UP_INTERVAL_S = 1.0
+COMPARE_INTERVAL_S = 15.0
 #: Changes wake their job, so its period is long.
 IDLE_S = 60.0
 #: How often the peer's keys are requested, s: once they are known, and before.
-FACTS_EVERY_S, FACTS_SOON_S = 60.0, 3.0
+FACTS_INTERVAL_S, FACTS_SOON_S = 60.0, 3.0
 #: The worker is configured again this often, s. That restarts a dead rsync daemon.
 RECONFIGURE_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
-WAIT_MOST_S = 20.0
+MAX_WAIT_S = 20.0
 #: Limit on unreported changes. A full pass covers those that are dropped.
-NEWS_MOST = 50
+MAX_NEWS = 50
 
 
 class FilesManager(WorkerManager[FilesProcess]):
@@ -55,29 +55,29 @@ class FilesManager(WorkerManager[FilesProcess]):
     :param soon: has a job run now.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
         super().__init__(worker, self._listen)
-        self._cluster, self._exchange, self._soon = cluster, exchange, soon
+        self._cluster, self._rpc, self._soon = cluster, rpc, soon
         self._files = Files.from_json(cluster.config.files)
         self._configured_at = self._facts_at = float("-inf")
         self._own: dict[str, str] = {}
         self._peer_facts: dict[str, str] | None = None
-        self._changes: deque[dict[str, Any]] = deque(maxlen=NEWS_MOST)
+        self._changes: deque[dict[str, Any]] = deque(maxlen=MAX_NEWS)
         self._mark: tuple[str, int] | None = None  # the last change that the peer has reported
         self._passed = threading.Event()
         self._hearing: object = None
         self._seen = Seen()
         self.registry = AlarmRegistry(cluster.store.record)
         self._recorded: dict[str, str] = {}
-        exchange.handle("files_facts", self._on_facts)
-        exchange.handle("files_state", self._on_state)
-        exchange.handle("files_changed", self._on_changed)
+        rpc.handle("files_facts", self._on_facts)
+        rpc.handle("files_state", self._on_state)
+        rpc.handle("files_changed", self._on_changed)
 
     def periodic_jobs(self) -> Periodic:
         return {
-            SET_UP: (SET_UP_EVERY_S, self.set_up),
+            SET_UP: (SET_UP_INTERVAL_S, self.set_up),
             CHANGES: (IDLE_S, self.tell_changes),
-            COMPARE: (COMPARE_EVERY_S, self.compare),
+            COMPARE: (COMPARE_INTERVAL_S, self.compare),
             WHOLE: (float(self._files.every_s), self.whole_pass),
         }
 
@@ -142,15 +142,15 @@ class FilesManager(WorkerManager[FilesProcess]):
         peer = settings.peer_of(node_id)
         found = routes_between(settings, node_id, peer.node_id) if peer else {}
         kinds = [kind for kind in ("sync", "backup") if kind in found]
-        return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.hot.snapshot()["paths"])]
+        return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.heartbeat.snapshot()["paths"])]
 
     def _exchange_facts(self) -> None:
-        every_s = FACTS_EVERY_S if self._peer_facts else FACTS_SOON_S
+        every_s = FACTS_INTERVAL_S if self._peer_facts else FACTS_SOON_S
         if boot_time_s() - self._facts_at < every_s:
             return
         self._facts_at = boot_time_s()
         try:
-            answer = self._exchange.ask("files_facts", timeout_s=3.0, facts=self._facts())
+            answer = self._rpc.ask("files_facts", timeout_s=3.0, facts=self._facts())
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not told its keys: %s", error.message)
             return
@@ -200,7 +200,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             message = self._changes[0]
             arguments = {key: message[key] for key in ("incarnation", "revision", "trees")}
             try:
-                self._exchange.ask("files_changed", timeout_s=3.0, **arguments)
+                self._rpc.ask("files_changed", timeout_s=3.0, **arguments)
             except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
                 self._changes.clear()
                 return f"not told: {error.message}"
@@ -241,7 +241,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         trees = [name for name in self._names() if there.get(name)]
         self._passed.clear()
         self._pull(dict.fromkeys(trees))
-        end = boot_time_s() + WAIT_MOST_S
+        end = boot_time_s() + MAX_WAIT_S
         while (busy := self._look().get("busy")) and boot_time_s() < end:
             self._passed.wait(1.0)
             self._passed.clear()
@@ -280,7 +280,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: it is not active.
         """
         found, results = self._seen.shown.get("trees", {}), self._seen.shown.get("results", {})
-        answer = self._exchange.ask(
+        answer = self._rpc.ask(
             "files_state", timeout_s=3.0, trees={name: tree["digest"] for name, tree in found.items()},
             questions={name: result["asks"] for name, result in results.items() if result["asks"]},
         )  # fmt: skip
@@ -382,7 +382,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             text = Sentence("The other gateway lacks %(asks)s of the %(of)s files %(name)s that are here: nothing is "
                             "deleted before you allow it (limit: %(deletions_part)s or %(limit)s)",
                             asks=f"{state['asks']:,}", of=f"{state['of']:,}", name=tree.name,
-                            deletions_part=f"{DELETIONS_PART:.0%}", limit=f"{DELETIONS_MOST:,}")
+                            deletions_part=f"{DELETIONS_PART:.0%}", limit=f"{MAX_DELETIONS:,}")
             yield Alarm(f"files_asks_{tree.name}", "critical", text,
                         Sentence("See why they are gone. If it was on purpose, allow it on this gateway's page Files, "
                                  "or: flask cluster files allow-deletions %(name)s", name=tree.name))  # fmt: skip

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from ..linux.clock import boot_time_s
-from ..services.orchestrator import BEFORE_MOST_S
+from ..services.orchestrator import MAX_BEFORE_S
 from ..services.participant import Transition
 
 #: Timeout of a step, s; less than the orchestrator allows.
@@ -40,7 +40,7 @@ class DeclaredFiles:
 
     def before_passive(self) -> None:
         """The services have ended: let their last writes reach the other gateway."""
-        left_s = self._situation.at + BEFORE_MOST_S - LEFT_S - boot_time_s()
+        left_s = self._situation.at + MAX_BEFORE_S - LEFT_S - boot_time_s()
         self._step(b"before_passive", max(0.0, min(WAITED_S, left_s)))
 
     def after_active(self) -> None:

@@ -33,7 +33,7 @@ _OK, _PARTIAL, _VANISHED, _DELETE_LIMIT = 0, 23, 24, 25
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
 _LONGEST_LINE = 16384
 #: With more queued paths than this, a full pass is run instead.
-PATHS_MOST = 2000
+MAX_PATHS = 2000
 #: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
 PASSES_AT_ONCE = 4
 #: rsync's errors for a file truncated during the transfer. They are harmless: the truncation triggers another pass.
@@ -435,7 +435,7 @@ def _environment() -> dict[str, str]:
 
 def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
     """Merge queued and newly changed paths. None stands for the whole tree."""
-    if waiting is None or paths is None or len(found := waiting.union(paths)) > PATHS_MOST:
+    if waiting is None or paths is None or len(found := waiting.union(paths)) > MAX_PATHS:
         return None
     return found
 

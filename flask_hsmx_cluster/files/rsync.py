@@ -19,9 +19,9 @@ _REFUSED = (
     "specials", "acls", "xattrs", "hard-links", "remove-source-files", "fake-super", "super", "log-file",
 )  # fmt: skip
 #: I/O timeout.
-SILENT_MOST_S = 10
+MAX_SILENT_S = 10
 #: Connect timeout, after which the next link is tried.
-CONNECT_MOST_S = 3
+MAX_CONNECT_S = 3
 #: Operation, size and name of each received or deleted file.
 OUT_FORMAT = "%o %l %n"
 
@@ -48,7 +48,7 @@ class Source:
         if self.shell:
             return [f"--rsh={self.shell}", f"{host}::{tree}/"]
         own = [f"--address={self.local}"] if self.local else []
-        own.append(f"--contimeout={CONNECT_MOST_S}")
+        own.append(f"--contimeout={MAX_CONNECT_S}")
         return [f"--port={self.port}", f"--password-file={self.password_file}", *own, f"{USER}@{host}::{tree}/"]
 
 
@@ -68,7 +68,7 @@ def serve_text(
         "munge symlinks = yes",
         "max connections = 8",
         f"lock file = {lock_file}",
-        f"timeout = {3 * SILENT_MOST_S}",
+        f"timeout = {3 * MAX_SILENT_S}",
         "transfer logging = no",
         "max verbosity = 1",
         "reverse lookup = no",
@@ -104,7 +104,7 @@ def pull(
     argv = [
         rsync, "--recursive", "--times", "--omit-dir-times", "--no-links", "--no-devices", "--no-specials",
         "--no-perms", "--chmod=ug+rw,Dug+x,o-w", f"--exclude-from={rules}", f"--max-size={tree.file_mb}m",
-        f"--timeout={SILENT_MOST_S}", "--no-motd", f"--out-format={OUT_FORMAT}", "--outbuf=L",
+        f"--timeout={MAX_SILENT_S}", "--no-motd", f"--out-format={OUT_FORMAT}", "--outbuf=L",
     ]  # fmt: skip
     if dry:
         argv.append("--dry-run")

@@ -16,7 +16,7 @@ from ..errors import RequestRefused
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
 #: The ControlPath. ssh expands %C to 40 characters and appends 17 more.
 _CONTROL, _CONTROL_MORE = "/to-%C", 55
-_SOCKET_PATH_MOST = 107
+_MAX_SOCKET_PATH = 107
 
 
 def public_key(text: object) -> str:
@@ -73,7 +73,7 @@ def remote_shell(ssh: str, directory: str, port: int, local: str) -> str:
         "LogLevel": "ERROR",
     }
     # Reusing a connection saves the handshake, which takes longer than most passes.
-    if len(f"{directory}{_CONTROL}") + _CONTROL_MORE < _SOCKET_PATH_MOST:
+    if len(f"{directory}{_CONTROL}") + _CONTROL_MORE < _MAX_SOCKET_PATH:
         options |= {"ControlMaster": "auto", "ControlPath": f"{directory}{_CONTROL}", "ControlPersist": "90"}
     parts = [ssh, "-F", "none", "-T", "-p", str(port), *(["-b", local] if local else [])]
     # rsync splits this text itself, by spaces and quotation marks.

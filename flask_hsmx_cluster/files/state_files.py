@@ -22,7 +22,7 @@ from .ssh import authorized_keys, known_hosts, public_key, serve_command
 
 log = logging.getLogger(__name__)
 #: Backups kept per tree.
-ASIDES_MOST = 10
+MAX_ASIDES = 10
 #: Matches the names of backups. Other entries belong to an administrator and are kept.
 _BACKUP = re.compile(r"\d{6,18}-")
 
@@ -146,7 +146,7 @@ class StateFiles:
 
     def prune_backups(self, tree: str) -> None:
         """Delete a tree's oldest backups beyond the limit."""
-        for former in sorted(self._backups(tree), key=_number)[:-ASIDES_MOST]:
+        for former in sorted(self._backups(tree), key=_number)[:-MAX_ASIDES]:
             shutil.rmtree(former, ignore_errors=True)
 
     def _backups(self, tree: str) -> list[Path]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..errors import RequestRefused
-from .config import PATHS_MOST, TREES_MOST, is_inside
+from .config import MAX_PATHS, MAX_TREES, is_inside
 from .ssh import public_key
 
 #: A tree that still differs after a pass is pulled again after this time, s.
@@ -160,7 +160,7 @@ def changes(report: Any) -> tuple[str, int, Paths]:
     """Return incarnation, revision, and what has changed by tree; a path that leads out of its tree stands for all."""
     try:
         incarnation, revision, trees = report["incarnation"], report["revision"], report["trees"]
-        fits = len(trees) <= TREES_MOST and type(revision) is int and isinstance(incarnation, str)
+        fits = len(trees) <= MAX_TREES and type(revision) is int and isinstance(incarnation, str)
         found = {_name(name): _paths(paths) for name, paths in trees.items()}
     except (KeyError, TypeError, AttributeError):
         fits, found = False, {}
@@ -173,7 +173,7 @@ def trees(report: Any) -> dict[str, str]:
     """Return the digest of each of its trees, by name; an empty one: it cannot be read there."""
     try:
         found = {_name(name): digest for name, digest in report.items()}
-        fits = len(found) <= TREES_MOST and all(
+        fits = len(found) <= MAX_TREES and all(
             isinstance(digest, str) and re.fullmatch("([0-9a-f]{64})?", digest, re.ASCII) for digest in found.values()
         )
     except (TypeError, AttributeError):
@@ -187,7 +187,7 @@ def questions(report: Any) -> dict[str, int]:
     """Return the number of deletions that await approval on the peer, by tree; empty if it reports none."""
     try:
         found = {_name(name): count for name, count in (report or {}).items()}
-        fits = len(found) <= TREES_MOST and all(type(count) is int and 0 < count < 2**31 for count in found.values())
+        fits = len(found) <= MAX_TREES and all(type(count) is int and 0 < count < 2**31 for count in found.values())
     except (TypeError, AttributeError):
         fits, found = False, {}
     if not fits:
@@ -202,7 +202,7 @@ def _name(name: Any) -> str:
 
 
 def _paths(paths: Any) -> list[str] | None:
-    if isinstance(paths, list) and len(paths) <= PATHS_MOST and all(map(is_inside, paths)):
+    if isinstance(paths, list) and len(paths) <= MAX_PATHS and all(map(is_inside, paths)):
         return paths
     return None
 

@@ -33,11 +33,11 @@ SETTLE_S = 0.01
 #: Continuous changes are batched for this long.
 GATHER_S = 0.2
 #: How often the active gateway polls for changes that the kernel does not report, s.
-POLL_EVERY_S = 0.4
+POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
 IDLE_S = 1.0
 #: Interval of full scans, which catch missed changes.
-READ_EVERY_S = 300.0
+READ_INTERVAL_S = 300.0
 
 
 
@@ -133,7 +133,7 @@ class Tracker:
             began = boot_time_s()
             if self.catch_up(began):
                 time.sleep(max(0.0, began + GATHER_S - boot_time_s()))
-            if self._watch.wait(POLL_EVERY_S if self.polls or self._open.waiting else IDLE_S):
+            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.waiting else IDLE_S):
                 time.sleep(SETTLE_S)
         with self._lock:
             self._watch.close()
@@ -149,7 +149,7 @@ class Tracker:
                 return False
             changes = self._watch.take()
             appeared = not self.summary.digest and os.path.isdir(self._tree.path)  # a missing root had no watch
-            whole = changes.whole or appeared or now - self._read_at > READ_EVERY_S
+            whole = changes.whole or appeared or now - self._read_at > READ_INTERVAL_S
             changed = self._update(changes, now)
             if changed:
                 self.summary = self._summarised()

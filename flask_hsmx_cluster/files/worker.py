@@ -22,8 +22,8 @@ from typing import Any
 
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
-from ..worker import AgentSocket, lines_to_agent
-from .config import STEPS_SOCKET, Files, tellable
+from ..worker import AgentSocket, sockets_to_agent
+from .config import STEPS_SOCKET, Files, reportable_paths
 from .puller import PASSES_AT_ONCE, Puller
 from .rsync import Source, daemon
 from .ssh import remote_shell
@@ -244,7 +244,7 @@ class FilesWorker:
             self._revision += 1
             if self._role == "active":
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
-                self._reported_at[tree], trees = boot_time_s(), {tree: tellable(paths)}
+                self._reported_at[tree], trees = boot_time_s(), {tree: reportable_paths(paths)}
                 self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
 
     def _send(self, **message: Any) -> None:
@@ -262,7 +262,7 @@ def _track_or_end(tracker: Tracker) -> None:
 
 
 def main() -> None:
-    lines = lines_to_agent()
+    lines = sockets_to_agent()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)

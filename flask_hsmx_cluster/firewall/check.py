@@ -22,7 +22,7 @@ USES = {
     Use.CONNECTIONS: "guests' connections",
 }
 #: Maximum number of kernel rules to examine.
-MOST_RULES = 5000
+MAX_RULES = 5000
 _IGNORED_STATEMENTS = {"counter", "log", "comment", "limit"}
 
 
@@ -127,7 +127,7 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     sets = {(item.get("family"), item.get("table"), item.get("name")): item.get("elem")
             for item in _objects(listing, "set")}
     found: list[Allowed] = []
-    for rule in _objects(listing, "rule")[:MOST_RULES]:
+    for rule in _objects(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue

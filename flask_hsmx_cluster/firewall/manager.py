@@ -22,7 +22,7 @@ from .check import allowed, check, closes
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
 #: How often our table is checked, s: if it is enabled, and otherwise, to remove a leftover.
-TABLE_EVERY_S, TABLE_OFF_EVERY_S = 5.0, 3600.0
+TABLE_INTERVAL_S, TABLE_OFF_INTERVAL_S = 5.0, 3600.0
 #: The other gateway tries ports for a second; it has this long to answer, s.
 TRY_TIMEOUT_S = 6.0
 
@@ -33,13 +33,13 @@ class FirewallManager(Manager):
     :param shared: whether the database is shared, so that its port is used.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, shared: Callable[[], bool]) -> None:
-        self._cluster, self._exchange, self._shared = cluster, exchange, shared
-        exchange.handle("ports", self._tell_ports)
-        exchange.handle("try_ports", self._try_ports)
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, shared: Callable[[], bool]) -> None:
+        self._cluster, self._rpc, self._shared = cluster, rpc, shared
+        rpc.handle("ports", self._tell_ports)
+        rpc.handle("try_ports", self._try_ports)
 
     def periodic_jobs(self) -> Periodic:
-        period_s = TABLE_EVERY_S if self._cluster.table.wanted else TABLE_OFF_EVERY_S
+        period_s = TABLE_INTERVAL_S if self._cluster.table.wanted else TABLE_OFF_INTERVAL_S
         return {"own packet rules": (period_s, self._cluster.keep_table)}
 
     def alarms(self) -> list[Alarm]:
@@ -109,7 +109,7 @@ class FirewallManager(Manager):
                 if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())]
 
     def _heard(self) -> list[str]:
-        return [str(path["kind"]) for path in self._cluster.hot.snapshot()["paths"] if path["state"] == "up"]
+        return [str(path["kind"]) for path in self._cluster.heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
         """Try each other's ports over every link."""
@@ -121,7 +121,7 @@ class FirewallManager(Manager):
         there, here = routes_between(settings, own_id, peer.node_id), routes_between(settings, peer.node_id, own_id)
         theirs, heard = self._tried(), None
         try:
-            reply = self._exchange.ask("try_ports", TRY_TIMEOUT_S, services=[service.as_dict() for service in theirs])
+            reply = self._rpc.ask("try_ports", TRY_TIMEOUT_S, services=[service.as_dict() for service in theirs])
             yield from ports.check_tried(ports.trials_from(reply["tried"]), here, peer.name, own, cluster.config)
             theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
         except (ClusterError, KeyError, TypeError, ValueError) as error:
@@ -153,7 +153,7 @@ class FirewallManager(Manager):
         if arguments.get("expect"):
             self._cluster.table.expect(arguments["expect"])
             self._cluster.keep_table()
-        return {"ports": self._cluster.hot.ports()}
+        return {"ports": self._cluster.heartbeat.ports()}
 
 
 def _named(texts: Sequence[str]) -> list[Peer]:

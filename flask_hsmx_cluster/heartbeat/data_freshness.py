@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from ..decision.core import Core
 
 #: Interval of recording that this gateway is in sync, s.
-IN_STEP_EVERY_S = 60.0
+IN_STEP_INTERVAL_S = 60.0
 
 
 @dataclass(frozen=True)
@@ -35,14 +35,14 @@ class DataFreshness:
 class FreshnessTracker:
     """Checks the core once a second, and stores changes in the background."""
 
-    def __init__(self, clerk: StoreWriter) -> None:
-        self._clerk = clerk
+    def __init__(self, writer: StoreWriter) -> None:
+        self._writer = writer
         self._written_at = 0.0
         self.known = DataFreshness()
 
     def load(self) -> DataFreshness:
         """Return what was known when the agent stopped."""
-        self.known = self._clerk.ledger.standing()
+        self.known = self._writer.store.standing()
         return self.known
 
     def tick(self, core: Core, degraded_since: float | None, now: float) -> None:
@@ -52,9 +52,9 @@ class FreshnessTracker:
         """
         found = standing(self.known, core, degraded_since, now, datetime.now(UTC))
         changed = replace(found, in_step_at="") != replace(self.known, in_step_at="")
-        if changed or (found != self.known and now - self._written_at >= IN_STEP_EVERY_S):
+        if changed or (found != self.known and now - self._written_at >= IN_STEP_INTERVAL_S):
             self.known, self._written_at = found, now
-            self._clerk.keep("standing", lambda: self._clerk.ledger.remember_standing(found))
+            self._writer.keep("standing", lambda: self._writer.store.remember_standing(found))
 
 
 def standing(

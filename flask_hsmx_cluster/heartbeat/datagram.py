@@ -23,7 +23,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ..decision.model import (
-    MOST_TERM,
+    MAX_TERM,
     ArbiterUse,
     Cause,
     CauseKind,
@@ -44,18 +44,18 @@ _CAUSE_KINDS = frozenset(CauseKind)
 _MAC_SIZE = 32
 _LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED, _FORWARDS = 1, 2, 4, 8, 16, 32, 64, 128
 _CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED, _REPLIES, _MUTE = 1, 2, 4, 8, 16, 32, 64, 128
-MOST_CAUSES = 16
-MOST_PORTS = 8
-LONGEST = _HEADER.size + _BODY.size + MOST_CAUSES * _CAUSE.size + MOST_PORTS * _PORT.size + _MAC_SIZE
+MAX_CAUSES = 16
+MAX_PORTS = 8
+LONGEST = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
 SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
 #: Send times kept per path to tell round trips.
 _RTT_RING = 64
 #: A longer round trip counts as a stall, s.
-_RTT_MOST_S = 0.25
+_MAX_RTT_S = 0.25
 _EVICTION_MAGIC = b"HXD"
 _EVICTION = struct.Struct("!3sB8s8s")
 #: Least time between eviction notices on a path, s: replayed heartbeats must not make us flood the network.
-EVERY_S = 1.0
+EVICTION_INTERVAL_S = 1.0
 
 
 class DropReason(Enum):
@@ -247,7 +247,7 @@ class Codec:
         sent = path.sent.get(echo)
         rtt = now - sent - echo_age_us / 1e6 if sent is not None else None
         stale, self._newest = counter < self._newest, max(counter, self._newest)
-        return Received(beat, rtt if rtt is not None and 0 <= rtt < _RTT_MOST_S else None, sent, stale)
+        return Received(beat, rtt if rtt is not None and 0 <= rtt < _MAX_RTT_S else None, sent, stale)
 
     def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
         """A proof is worth something once: after it we draw another challenge, or a recording of it would count."""
@@ -286,7 +286,7 @@ def _pack_body(beat: Heartbeat) -> bytes:
         | _FORWARDS * beat.forwards
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
-    causes = sorted(beat.causes)[:MOST_CAUSES]
+    causes = sorted(beat.causes)[:MAX_CAUSES]
     parts = [
         _BODY.pack(
             beat.kind,
@@ -326,7 +326,7 @@ def _parse_body(body: bytes) -> Heartbeat | None:
         body
     )
     start = _BODY.size
-    if term > MOST_TERM or causes > MOST_CAUSES or ports > MOST_PORTS:
+    if term > MAX_TERM or causes > MAX_CAUSES or ports > MAX_PORTS:
         return None
     if len(body) != start + causes * _CAUSE.size + ports * _PORT.size:
         return None
@@ -397,7 +397,7 @@ class EvictionNotice:
         :param path: name of the path, or port, over which it came.
         :param now: boot time, s.
         """
-        if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVERY_S:
+        if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
         if (found := origin(heartbeat)) is None:
             return None

@@ -54,7 +54,7 @@ SLOW_TICK_S = 1.0
 #: The slow tick may run this much earlier if the loop is awake anyway, s. Waking costs more than the tick.
 SLOW_EARLY_S = 0.2
 #: Ports are polled this often while none can probe a reference address, s.
-LOOK_EVERY_S = 10.0
+LOOK_INTERVAL_S = 10.0
 #: A wall-clock step larger than this is reported to the scheduler, s.
 CLOCK_STEP_S = 0.5
 _ROLE_NAMES = {role: role.name.lower() for role in Role}
@@ -63,7 +63,7 @@ _ROLE_NAMES = {role: role.name.lower() for role in Role}
 class HeartbeatLoop:
     """Implements :class:`~flask_hsmx_cluster.heartbeat.interface.HeartbeatService`.
 
-    :param clerk: writes to the node store in the background.
+    :param writer: writes to the node store in the background.
     :param term_memory: keeps the present term across a restart.
     :param clock_stepped: called on the loop's thread after a step of the wall clock; must not block.
     :param link: the replicator; None if the database is not shared.
@@ -72,7 +72,7 @@ class HeartbeatLoop:
 
     def __init__(
         self,
-        clerk: StoreWriter,
+        writer: StoreWriter,
         term_memory: TermMemory,
         udp_port: int,
         clock_stepped: Callable[[], None] = lambda: None,
@@ -81,24 +81,24 @@ class HeartbeatLoop:
         services: ServicesProcess | None = None,
         arbiter: ArbiterClient | None = None,
     ) -> None:
-        self.clerk, self._term_memory = clerk, term_memory
+        self.writer, self._term_memory = writer, term_memory
         self._database = DatabaseClient(link, synchronous)
-        self.services = ServicesClient(services, clerk.record)
+        self.services = ServicesClient(services, writer.record)
         self._arbiter = arbiter or ArbiterClient(None)
         clients: list[Client] = [self._database, self.services, self._arbiter]
         self._readers = {client: partial(self._on_worker, client) for client in clients}
-        self._freshness = FreshnessTracker(clerk)
+        self._freshness = FreshnessTracker(writer)
         self._udp_port = udp_port
         self._clock_stepped = clock_stepped
-        self._session: NodeRuntime | None = None
-        self._poll = Selector()
+        self._runtime: NodeRuntime | None = None
+        self._selector = Selector()
         self._stopping = threading.Event()
         self._applying = threading.Lock()
         self._book = FrameBook()
         self._reachability = Reachability(Pinger())
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
-        self._alarms = AlarmRegistry(clerk.record)
+        self._alarms = AlarmRegistry(writer.record)
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
         self._start_adopts: Term | None = None
@@ -114,11 +114,11 @@ class HeartbeatLoop:
 
     def call(self, work: Callable[[], T], timeout_s: float = 5.0) -> T:
         """Run ``work`` on the loop's thread and return its result."""
-        return self._poll.call(work, timeout_s)
+        return self._selector.call(work, timeout_s)
 
     def snapshot(self) -> dict[str, Any]:
         return self.call(lambda: snapshot(
-            self._session, self._alarms, self._maintenance_left(), self.clerk.dropped, self._freshness.known
+            self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
         ))  # fmt: skip
 
     @property
@@ -134,7 +134,7 @@ class HeartbeatLoop:
         return [port.as_dict(shared) for port in ports_now() if not is_virtual(port)]
 
     def peer_macs(self) -> dict[str, str]:
-        return self.call(lambda: self._session.peer_macs() if self._session else {})
+        return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
         return look_for_one(self._book, port, address, timeout_s)
@@ -168,10 +168,10 @@ class HeartbeatLoop:
                 prepare_port(name)
         for name in topology.advertised_of(membership.settings).keys() & found.keys():
             ignore_routers(name)
-        first = self.call(lambda: self._session is None)
+        first = self.call(lambda: self._runtime is None)
         if first:
-            self._terms = stock_terms(self.clerk)
-        self._peer_macs = self.clerk.ledger.peer_macs()
+            self._terms = stock_terms(self.writer)
+        self._peer_macs = self.writer.store.peer_macs()
         devices = virtual_devices(membership, found)
         lease = lease_of(membership, self._requests, found, devices)
         if first and not membership.claim:
@@ -196,14 +196,14 @@ class HeartbeatLoop:
         raise RequestRefused(Sentence("There is no action %(action)s.", action=repr(action)))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
-        if bad or ((session := self._session) and session.core.health.causes):  # else it would change nothing
-            self.call(lambda: self._session.tell(events.HealthReport(cause, bad)) if self._session else None)
+        if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
+            self.call(lambda: self._runtime.tell(events.HealthReport(cause, bad)) if self._runtime else None)
 
     def block_return(self, why: str) -> None:
-        self.call(lambda: self._session.tell(events.ReturnBlocked(why)) if self._session else None)
+        self.call(lambda: self._runtime.tell(events.ReturnBlocked(why)) if self._runtime else None)
 
     def expect_settings(self) -> None:
-        self.call(lambda: self._session.tell(events.SettingsExpected()) if self._session else None)
+        self.call(lambda: self._runtime.tell(events.SettingsExpected()) if self._runtime else None)
 
     def restore_maintenance(self, left_s: float) -> None:
         self._maintenance_until = boot_time_s() + left_s
@@ -214,7 +214,7 @@ class HeartbeatLoop:
     def stop(self) -> None:
         """Hand over if this gateway is active, say goodbye, and end the loop."""
         try:
-            if self.call(lambda: self._session is not None and self._session.core.role is Role.ACTIVE):
+            if self.call(lambda: self._runtime is not None and self._runtime.core.role is Role.ACTIVE):
                 self._hand_over(HandoverReason.STOP)
         except (ClusterError, TimeoutError) as error:
             log.info("Stopping without a hand-over: %s", error)
@@ -226,7 +226,7 @@ class HeartbeatLoop:
     def end(self) -> None:
         """End the loop and touch nothing: the addresses stay as they are leased."""
         self._stopping.set()
-        self._poll.wake()
+        self._selector.wake()
 
     # The loop -------------------------------------------------------------------------------------------
 
@@ -234,86 +234,86 @@ class HeartbeatLoop:
         """Run until :meth:`stop`. One thread only."""
         self._requests = RequestSocket()
         self._monitor = MonitorSocket()
-        self._poll.register(self._monitor.fileno(), self._on_netlink)
+        self._selector.register(self._monitor.fileno(), self._on_netlink)
         notify = Watchdog()
         slow_at = boot_time_s()
         wall_offset = time.time() - boot_time_s()
         while not self._stopping.is_set():
-            session = self._session
-            due = min(session.deadline(), slow_at) if session else slow_at
+            runtime = self._runtime
+            due = min(runtime.deadline(), slow_at) if runtime else slow_at
             self._asleep, before = (self._role(), due), boot_time_s()
-            ready = self._poll.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
+            ready = self._selector.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
             self._asleep, now = ("", 0.0), boot_time_s()
-            take_turn(self._session, due, now, ready)
-            self._poll.carry_out()
+            take_turn(self._runtime, due, now, ready)
+            self._selector.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):
                 slow_at = now + SLOW_TICK_S
                 notify.ping()
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
-                    self.clerk.record("clock_step", "info",
+                    self.writer.record("clock_step", "info",
                                       Sentence("The clock was set by %(seconds)s s",
                                                seconds=f"{offset - wall_offset:+.1f}"))
                     self._clock_stepped()
                 wall_offset = offset
                 self._slow_tick(now)
-        self._poll.close()
-        if self._session:
-            self._session.close()
+        self._selector.close()
+        if self._runtime:
+            self._runtime.close()
         self._reachability.close()
         self._monitor.close()
         self._requests.close()
 
     def _slow_tick(self, now: float) -> None:
-        session = self._session
-        if session is None:
+        runtime = self._runtime
+        if runtime is None:
             return
-        session.slow_tick(now)
-        if now >= session.reconciler.due_at:
-            session.reconcile()
+        runtime.slow_tick(now)
+        if now >= runtime.reconciler.due_at:
+            runtime.reconcile()
         with contextlib.suppress(NetworkError):  # it looks again in a second
-            self._reachability.tick(session)
-        self._freshness.tick(session.core, degraded_since(session.core), now)
-        self._register_session(session)
+            self._reachability.tick(runtime)
+        self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
+        self._register_runtime(runtime)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
-            session.tell(events.MaintenanceSet(False))
-        if session.stale:
-            session.stale = False
-            threading.Thread(target=self._reapply, args=(session.membership,), name="reapply", daemon=True).start()
-        elif session.unasked and now >= self._look_at:
-            self._look_at = now + LOOK_EVERY_S
-            threading.Thread(target=self._look_for_references, args=(session.membership,), daemon=True).start()
-        self._alarms.update((*alarms(session, now, self._freshness.known), *self._reachability.alarms), now)
+            runtime.tell(events.MaintenanceSet(False))
+        if runtime.stale:
+            runtime.stale = False
+            threading.Thread(target=self._reapply, args=(runtime.membership,), name="reapply", daemon=True).start()
+        elif runtime.unasked and now >= self._look_at:
+            self._look_at = now + LOOK_INTERVAL_S
+            threading.Thread(target=self._look_for_references, args=(runtime.membership,), daemon=True).start()
+        self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
-        if self._session:
-            self._session.netlink(messages)
+        if self._runtime:
+            self._runtime.netlink(messages)
             if self._monitor.overrun:
                 self._monitor.overrun = False
-                self._session.stale = True
-                self._session.reconcile()
+                self._runtime.stale = True
+                self._runtime.reconcile()
 
     def _listen_to_children(self) -> None:
         for client, reader in self._readers.items():
             if (descriptor := client.fileno()) is not None:
-                self._poll.register_anew(descriptor, reader)
+                self._selector.reregister(descriptor, reader)
 
     def _on_worker(self, client: Client) -> None:
         if (found := client.receive()) is None:  # the worker has ended, and its closed descriptor has left the poll
-            self._poll.forget(self._readers[client])
+            self._selector.forget(self._readers[client])
             return
         for event in found:
-            if self._session:
-                self._session.tell(event)
+            if self._runtime:
+                self._runtime.tell(event)
 
     # On the loop's thread -------------------------------------------------------------------------------
 
     def _install(
         self, membership: Membership, found: dict[str, Port], devices: dict[str, Port], lease: AddressLease
     ) -> None:
-        old = self._session
+        old = self._runtime
         there = self._requests.carriers()  # ``found`` may be a second old, and changes since then were missed
         core_plan = topology.core_plan(
             membership, self._udp_port, self._peer_macs, self._database.shared, self._database.synchronous,
@@ -347,28 +347,28 @@ class HeartbeatLoop:
             core.replan(core_plan, boot_time_s())
         else:
             core = Core(core_plan, self._start(membership, lease), boot_time_s())
-        session = self._session = NodeRuntime(
-            membership, core, codec, self._requests, self.clerk, self._term_memory, lease, udp, ethernet, watched,
+        runtime = self._runtime = NodeRuntime(
+            membership, core, codec, self._requests, self.writer, self._term_memory, lease, udp, ethernet, watched,
             {name: found[name].index if name in found else 0 for name in names},
             frozenset(str(address) for address in membership.settings.advanced.references),
             self._handover_ended, self._database, self.services, Announcer(FrameSender()), self._monitor.hear_additions,
             tuple(sorted(by_port.keys() - found.keys())),
             former=former, asking=asking, advertiser=advertiser, arbiter=self._arbiter,
-            dismissal=topology.dismissal_for(membership), dismissed=self._dismissed,
+            eviction=topology.eviction_for(membership), evicted=self._evicted,
         )  # fmt: skip
         self._monitor.hear_additions(core.role is not Role.ACTIVE)
-        for name, index in session.link_index.items():
+        for name, index in runtime.link_index.items():
             link = there.get(name)
-            session.tell(events.Carrier(name, link is not None and link.carrier))
-            session.stale |= (link.device if link else 0) != index
+            runtime.tell(events.Carrier(name, link is not None and link.carrier))
+            runtime.stale |= (link.device if link else 0) != index
             if link is not None:
-                session.take_link(name, link)
+                runtime.take_link(name, link)
         if old is not None:
-            self._carry_over(old, session)
+            self._carry_over(old, runtime)
         elif core.role is Role.PASSIVE and self._start_adopts is None:
-            session.start_clean()
-        session.slow_tick(boot_time_s())
-        self._register_session(session)
+            runtime.start_clean()
+        runtime.slow_tick(boot_time_s())
+        self._register_runtime(runtime)
 
     def _carry_over(self, old: NodeRuntime, new: NodeRuntime) -> None:
         """Addresses that are shared no more go, those that stay are renewed, new ones come: without a gap."""
@@ -378,7 +378,7 @@ class HeartbeatLoop:
         if gone or gone_routes:
             AddressLease(self._requests, gone, 2, gone_routes).release()
         if new.holds():
-            new.remember_reign(new.core.term)  # an operator may have changed what was asked for
+            new.remember_term(new.core.term)  # an operator may have changed what was asked for
             new.perform([events.Renew(), events.Announce()])
             new.reconcile()  # the kernel lists new addresses last
 
@@ -407,54 +407,54 @@ class HeartbeatLoop:
         return float(min((held[key] or 0 for key in few if key in held), default=0))
 
     def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
-        if self._session is not None and self._session.membership is membership:
-            self._session.set_frames(frames)
+        if self._runtime is not None and self._runtime.membership is membership:
+            self._runtime.set_frames(frames)
 
     def _leave(self) -> None:
-        if self._session is None:
+        if self._runtime is None:
             with contextlib.suppress(OSError):  # a leftover is harmless: it names its cluster
                 self._term_memory.forget()
             return
-        self._session.take_leave()
-        self._session.perform([events.Release()])
-        self._forget_sockets(self._session)
-        self._session = None
+        self._runtime.take_leave()
+        self._runtime.perform([events.Release()])
+        self._forget_sockets(self._runtime)
+        self._runtime = None
         self._alarms.clear()
         self._reachability.close()
         self._reachability = Reachability(Pinger())
 
     def _goodbye(self) -> None:
-        if self._session:
-            self._session.perform([events.Send(MessageType.BYE)])
-            self._session.take_leave()
+        if self._runtime:
+            self._runtime.perform([events.Send(MessageType.BYE)])
+            self._runtime.take_leave()
 
-    def _forget_sockets(self, session: NodeRuntime) -> None:
-        self._poll.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
-        session.close()
+    def _forget_sockets(self, runtime: NodeRuntime) -> None:
+        self._selector.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
+        runtime.close()
 
-    def _register_session(self, session: NodeRuntime) -> None:
-        for path in (*session.udp.values(), *session.former.values()):
-            self._poll.register_once(path.fileno(), partial(session.receive_udp, path))
-        for port in session.watched.values():
-            self._poll.register_once(port.wire.fileno(), partial(session.receive_frames, port))
-        self._poll.register_once(session.advertiser.fileno(), lambda: session.advertiser.receive(boot_time_s()))
+    def _register_runtime(self, runtime: NodeRuntime) -> None:
+        for path in (*runtime.udp.values(), *runtime.former.values()):
+            self._selector.register_once(path.fileno(), partial(runtime.receive_udp, path))
+        for port in runtime.watched.values():
+            self._selector.register_once(port.wire.fileno(), partial(runtime.receive_frames, port))
+        self._selector.register_once(runtime.advertiser.fileno(), lambda: runtime.advertiser.receive(boot_time_s()))
 
     def _handover_ended(self, result: events.HandoverEnded) -> None:
         if self._handover and not self._handover.done():
             self._handover.set_result(result)
 
-    def _dismissed(self) -> None:
+    def _evicted(self) -> None:
         if self._stepping_aside is None or not self._stepping_aside.is_alive():
             self._stepping_aside = threading.Thread(target=self.step_aside, name="step aside", daemon=True)
             self._stepping_aside.start()
 
     def _role(self) -> str:
-        return _ROLE_NAMES[self._session.core.role] if self._session else "standalone"
+        return _ROLE_NAMES[self._runtime.core.role] if self._runtime else "standalone"
 
     def _shared(self) -> frozenset[str]:
-        if self._session is None:
+        if self._runtime is None:
             return frozenset()
-        return frozenset(str(address.interface.ip) for address in self._session.lease.addresses)
+        return frozenset(str(address.interface.ip) for address in self._runtime.lease.addresses)
 
     def _maintenance_left(self) -> int | None:
         if self._maintenance_until is None:
@@ -465,7 +465,7 @@ class HeartbeatLoop:
 
     def _leave_for_restart(self, within_s: float) -> dict[str, Any]:
         """Lease the addresses for that long, and fall silent: this process must end now."""
-        if self.call(lambda: self._session is not None):
+        if self.call(lambda: self._runtime is not None):
             self._ask_core(events.RestartRequested(within_s))
         return {"within_s": within_s}
 
@@ -480,12 +480,12 @@ class HeartbeatLoop:
         """
 
         def begin() -> Future[events.HandoverEnded] | None:
-            if self._session is None:
+            if self._runtime is None:
                 return None
-            if self._session.core.active.handover is not None:
+            if self._runtime.core.active.handover is not None:
                 raise RequestRefused("A hand-over is under way already", "Wait a second and look at the status.")
             future = self._handover = Future()
-            self._session.tell(event)
+            self._runtime.tell(event)
             return future
 
         future = self.call(begin)
@@ -497,14 +497,14 @@ class HeartbeatLoop:
         return result
 
     def _peer_name(self) -> str:
-        return self.call(lambda: self._session.core.plan.peer_name if self._session else "")
+        return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
 
     def _maintain(self, on: bool, duration_s: int) -> dict[str, Any]:
         def look() -> tuple[bool, bool]:
-            if self._session is None:
+            if self._runtime is None:
                 raise RequestRefused("This gateway is not in a cluster.", "Create or join one first.")
-            peer = self._session.core.peer
-            return self._session.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
+            peer = self._runtime.core.peer
+            return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
         active, peer_maintained = self.call(look)
         if on and peer_maintained:
@@ -514,8 +514,8 @@ class HeartbeatLoop:
 
         def switch() -> None:
             self._maintenance_until = boot_time_s() + duration_s if on else None
-            if self._session:
-                self._session.tell(events.MaintenanceSet(on))
+            if self._runtime:
+                self._runtime.tell(events.MaintenanceSet(on))
 
         self.call(switch)
         return {"on": on, "left_s": duration_s if on else 0}
@@ -524,7 +524,7 @@ class HeartbeatLoop:
         """Apply the membership again, unless it was replaced or left meanwhile."""
         text = ""
         with self._applying:
-            if self._session is None or self._session.membership is not membership:
+            if self._runtime is None or self._runtime.membership is not membership:
                 return
             try:
                 self._apply(membership)
@@ -535,7 +535,7 @@ class HeartbeatLoop:
         if text:
             self.call(self._mark_stale)
             if text != self._reapply_failed:
-                self.clerk.record("apply_failed", "critical", text)
+                self.writer.record("apply_failed", "critical", text)
         self._reapply_failed = text
 
     def _look_for_references(self, membership: Membership) -> None:
@@ -545,8 +545,8 @@ class HeartbeatLoop:
                 self.call(self._mark_stale)
 
     def _mark_stale(self) -> None:
-        if self._session:
-            self._session.stale = True
+        if self._runtime:
+            self._runtime.stale = True
 
 
 def _watch(

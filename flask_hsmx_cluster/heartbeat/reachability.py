@@ -14,7 +14,7 @@ from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
 from ..linux.address_lease import SharedAddress, SharedRoute
 from ..linux.netlink import KernelAddress
-from ..linux.ping import EchoSocket, Question
+from ..linux.ping import EchoRequest, EchoSocket
 from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
 from ..sentence import Sentence
@@ -47,18 +47,18 @@ class Pinger:
         if self._socket is not None:
             self._socket.close()
 
-    def tick(self, session: NodeRuntime, sources: Mapping[SharedAddress, bytes]) -> None:
+    def tick(self, runtime: NodeRuntime, sources: Mapping[SharedAddress, bytes]) -> None:
         """Read the replies to the last probes, and send new probes.
 
         :param sources: for shared addresses, this gateway's own address in their network.
         """
-        core = session.core
+        core = runtime.core
         answers = self._socket.answers() & self._missed.keys() if self._socket and self._missed else set()
         self._has_answered |= answers
         missed = {target: 0 if target in answers else count + 1 for target, count in self._missed.items()}
         self._missed = {}
         reports = dict(zip(core.plan.ports, core.peer_ports(), strict=False))
-        counts: dict[str, dict[bytes, int]] = {name: {} for name in session.watched}
+        counts: dict[str, dict[bytes, int]] = {name: {} for name in runtime.watched}
         taken = Counter[str]()
         first: dict[str, bytes] = {}
         for address, source in sources.items():
@@ -66,23 +66,23 @@ class Pinger:
             taken[name] += 1
             if name not in reports or name not in counts or taken[name] > MAX_PER_PORT:
                 continue
-            if address.key[1] == min(session.watched[name].addresses):  # the same one on both gateways
+            if address.key[1] == min(runtime.watched[name].addresses):  # the same one on both gateways
                 first[name] = target
                 if reports[name].replies:
                     self._has_answered.add(target)
             # Where ARP has no answer either, the decision core has better evidence.
             if core.role is Role.PASSIVE and reports[name].holds and core.ports[name].unanswered <= 1:
-                port = session.watched[name]
+                port = runtime.watched[name]
                 mac = port.virtual_mac if address.switched else reports[name].mac
                 counts[name][target] = missed.get(target, 0)
                 if core.ports[name].carrier:
-                    self._ask(Question(name, source, port.mac, target, mac), missed.get(target, 0))
+                    self._ask(EchoRequest(name, source, port.mac, target, mac), missed.get(target, 0))
         for name, asked in counts.items():
             longest = max((count for target, count in asked.items() if target in self._has_answered), default=0)
-            session.watched[name].replies = first.get(name) in answers
-            session.watched[name].mute = longest > 0 and longest >= core.questions()
+            runtime.watched[name].replies = first.get(name) in answers
+            runtime.watched[name].mute = longest > 0 and longest >= core.questions()
 
-    def _ask(self, question: Question, missed: int) -> None:
+    def _ask(self, question: EchoRequest, missed: int) -> None:
         try:
             self._socket = self._socket or self._open_socket()
         except OSError:  # out of descriptors; an unsent probe does not count
@@ -111,12 +111,12 @@ Samples = list[IPv4Address | IPv6Address]
 class Routing:
     """Asks the kernel how it would route and forward guests' packets. A feature that never worked is not a fault."""
 
-    def __init__(self, session: NodeRuntime) -> None:
-        lease = session.lease
+    def __init__(self, runtime: NodeRuntime) -> None:
+        lease = runtime.lease
         self._ports = {
             index: address.port
             for address in lease.addresses
-            for index in (address.index, session.link_index[address.port])
+            for index in (address.index, runtime.link_index[address.port])
         }
         forwarders = {_forwarder(address): address.port for address in lease.networks}
         self._forwards = dict.fromkeys(forwarders, False)
@@ -139,26 +139,26 @@ class Routing:
         """The port with shared addresses by which the default route leaves; "" if it is none of them."""
         return self._uplinks.get(True, "")
 
-    def tick(self, session: NodeRuntime) -> list[PortFault]:
+    def tick(self, runtime: NodeRuntime) -> list[PortFault]:
         """Make the next checks, and return all present faults.
 
         :raises NetworkError: the kernel did not answer.
         """
-        if self._held != session.holds():
-            self._held, self._faults = session.holds(), {}
+        if self._held != runtime.holds():
+            self._held, self._faults = runtime.holds(), {}
         self._checks.rotate(-CHECKS_PER_TICK)
         for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
-            fault = check(session)
-            port = session.core.ports.get(fault.port) if fault else None
+            fault = check(runtime)
+            port = runtime.core.ports.get(fault.port) if fault else None
             if fault and (port is None or port.carrier):  # else the cable has its own alarm
                 self._faults[check] = fault if check in self._faults else None
             else:
                 self._faults.pop(check, None)
-        session.forwards = all(on for (_device, version), on in self._forwards.items() if version == 4)
+        runtime.forwards = all(on for (_device, version), on in self._forwards.items() if version == 4)
         return [fault for fault in self._faults.values() if fault]
 
-    def _forwarding(self, port: str, forwarder: tuple[str, int], session: NodeRuntime) -> PortFault | None:
-        (device, version), core = forwarder, session.core
+    def _forwarding(self, port: str, forwarder: tuple[str, int], runtime: NodeRuntime) -> PortFault | None:
+        (device, version), core = forwarder, runtime.core
         on = forwards(device, version)
         self._forwards[forwarder] = bool(on)
         if on or (version == 4 and core.peer and core.peer.revision == core.plan.revision and core.peer.forwards):
@@ -171,8 +171,8 @@ class Routing:
                          Sentence("Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and see that this "
                                   "outlasts a reboot.", version=version, device=device))  # fmt: skip
 
-    def _default_route(self, session: NodeRuntime) -> PortFault | None:
-        if device := session.requests.route_to(_OUTSIDE).device:
+    def _default_route(self, runtime: NodeRuntime) -> PortFault | None:
+        if device := runtime.requests.route_to(_OUTSIDE).device:
             self._uplinks[self._held] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
             return PortFault(port,
@@ -181,12 +181,12 @@ class Routing:
                              "Set it again. The agent puts it back by itself if you enter it as a shared route.")
         return None
 
-    def _network(self, address: SharedAddress, guests: Samples, session: NodeRuntime) -> PortFault | None:
-        if not self._held or address.key in session.lease.refused:
+    def _network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
+        if not self._held or address.key in runtime.lease.refused:
             return None
         fault = None
         for guest in guests:
-            found = session.requests.route_to(guest.packed)
+            found = runtime.requests.route_to(guest.packed)
             if self._ports.get(found.device) == address.port:
                 return None
             if not found.local:
@@ -194,17 +194,17 @@ class Routing:
                 text = Sentence("Answers to %(network)s do not leave by %(port)s: a route or a routing rule %(does)s.",
                                 network=address.network, port=address.port, does=does)
                 # A second port with an own address in this network may be on the same switch.
-                beside = (ip_interface(str(own)) for own in session.reconciler.own if own.device == found.device)
+                beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
                 fault = fault or PortFault(address.port, text, _how_to_find(guest), certain)
         return fault
 
-    def _shared_route(self, route: SharedRoute, targets: Samples, session: NodeRuntime) -> PortFault | None:
-        if not self._held or route.via is None or session.lease.refused:
+    def _shared_route(self, route: SharedRoute, targets: Samples, runtime: NodeRuntime) -> PortFault | None:
+        if not self._held or route.via is None or runtime.lease.refused:
             return None
         fault = None
         for target in targets:
-            found = session.requests.route_to(target.packed)
+            found = runtime.requests.route_to(target.packed)
             if found.via == route.via.packed:
                 return None
             why = "another route goes before it" if found.device else "the kernel discards its packets"
@@ -238,7 +238,7 @@ class Reachability:
     def __init__(self, pinger: Pinger) -> None:
         self.alarms: list[Alarm] = []
         self._pinger = pinger
-        self._session: NodeRuntime | None = None
+        self._runtime: NodeRuntime | None = None
         self._routing: Routing | None = None
         self._own: list[KernelAddress] | None = None
         #: For shared addresses, this gateway's own address in their network.
@@ -250,56 +250,56 @@ class Reachability:
     def close(self) -> None:
         self._pinger.close()
 
-    def tick(self, session: NodeRuntime) -> None:
+    def tick(self, runtime: NodeRuntime) -> None:
         """Look, and report.
 
         :raises NetworkError: the kernel did not answer.
         """
-        if session is not self._session or self._routing is None:
-            if self._session is None or self._session.membership.settings != session.membership.settings:
+        if runtime is not self._runtime or self._routing is None:
+            if self._runtime is None or self._runtime.membership.settings != runtime.membership.settings:
                 self._sources, self._lost_own = {}, set()
-            self._session, self._routing, self._own = session, Routing(session), None
-        if session.reconciler.own != self._own:
-            self._take_own_addresses(session)
-        self._pinger.tick(session, self._sources)
-        faults = [*_mute_ports(session, self._routing.uplink), *self._routing.tick(session)]
-        enslaved = [port for port in session.enslaved if any(held.port == port for held in session.lease.addresses)]
+            self._runtime, self._routing, self._own = runtime, Routing(runtime), None
+        if runtime.reconciler.own != self._own:
+            self._take_own_addresses(runtime)
+        self._pinger.tick(runtime, self._sources)
+        faults = [*_mute_ports(runtime, self._routing.uplink), *self._routing.tick(runtime)]
+        enslaved = [port for port in runtime.enslaved if any(held.port == port for held in runtime.lease.addresses)]
         ill = [(CauseKind.ENSLAVED, port) for port in enslaved]
-        if session.holds():
+        if runtime.holds():
             self._unreachable = {fault.port: fault for fault in faults if fault.certain and fault.port not in enslaved}
             ill += [(CauseKind.UNREACHABLE, port) for port in self._unreachable]
-        self.alarms = list(self._alarms(session, faults, enslaved))
-        core = session.core
+        self.alarms = list(self._alarms(runtime, faults, enslaved))
+        core = runtime.core
         causes = {Cause(kind, core.plan.ports.index(port)) for kind, port in ill if port in core.plan.ports}
         before = {cause for cause in core.health.causes if cause.kind in (CauseKind.ENSLAVED, CauseKind.UNREACHABLE)}
         for cause in sorted(causes | before):
-            session.tell(events.HealthReport(cause, cause in causes))
+            runtime.tell(events.HealthReport(cause, cause in causes))
 
-    def _take_own_addresses(self, session: NodeRuntime) -> None:
-        self._own, before = session.reconciler.own, self._sources
+    def _take_own_addresses(self, runtime: NodeRuntime) -> None:
+        self._own, before = runtime.reconciler.own, self._sources
         self._sources = {
             address: ip_address(own.address).packed
-            for address in session.lease.addresses if not address.alias and address.network is not None
+            for address in runtime.lease.addresses if not address.alias and address.network is not None
             for own in self._own
-            if own.device == session.link_index[address.port] and ip_address(own.address) in address.network
+            if own.device == runtime.link_index[address.port] and ip_address(own.address) in address.network
         }  # fmt: skip
         lost = before.keys() - self._sources.keys()
-        session.stale |= any(address.switched for address in lost)  # shared routes move to the virtual MAC's device
+        runtime.stale |= any(address.switched for address in lost)  # shared routes move to the virtual MAC's device
         self._lost_own |= {(address.port, str(address.network)) for address in lost}
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
 
-    def _alarms(self, session: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
+    def _alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
-            kind = session.enslaved[port]
+            kind = runtime.enslaved[port]
             yield Alarm(f"enslaved_{port}", "critical",
                         Sentence("Port %(port)s is part of a %(kind)s: its addresses serve nobody.",
                                  port=port, kind=kind),
                         Sentence("Take it out, or make the %(kind)s on both gateways and choose that as the port in "
                                  "the settings.", kind=kind))  # fmt: skip
         for port, fault in self._unreachable.items():
-            if session.holds():
+            if runtime.holds():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
-            elif port in session.link_index:
+            elif port in runtime.link_index:
                 yield Alarm(f"unreachable_{port}", "warning",
                             Sentence("Found while this gateway was active: %(text)s", text=fault.text),
                             Sentence("%(remedy)s Then fail over to this gateway: only that shows whether it is mended.",
@@ -315,13 +315,13 @@ class Reachability:
                         "the agent.")  # fmt: skip
 
 
-def _mute_ports(session: NodeRuntime, uplink: str) -> Iterator[PortFault]:
+def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
     """Yield the faults that the peer's pings found. A pure uplink port may legitimately be closed."""
-    core = session.core
-    if not session.holds() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
+    core = runtime.core
+    if not runtime.holds() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
         return
     for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
-        if report.mute and (port != uplink or any(path.ends.device == port for path in session.udp.values())):
+        if report.mute and (port != uplink or any(path.ends.device == port for path in runtime.udp.values())):
             yield PortFault(port,
                             Sentence("A shared address on %(port)s answers ARP, but neither a ping nor port 80 any "
                                      "more.", port=port),

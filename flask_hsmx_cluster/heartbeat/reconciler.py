@@ -63,8 +63,8 @@ def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress])
 class Reconciler:
     """Keeps the shared addresses on the active gateway, in their order, and every copy of them off both gateways."""
 
-    def __init__(self, requests: RequestSocket, lease: AddressLease, clerk: StoreWriter) -> None:
-        self._requests, self._lease, self._clerk = requests, lease, clerk
+    def __init__(self, requests: RequestSocket, lease: AddressLease, writer: StoreWriter) -> None:
+        self._requests, self._lease, self._writer = requests, lease, writer
         self.shared = frozenset(text for _device, text in lease.keys)
         #: The machine's other addresses at the last comparison.
         self.own: list[KernelAddress] = []
@@ -129,7 +129,7 @@ class Reconciler:
         what = f"{text} {evidence}"
         if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
             self._recorded_at, self._recorded = now, what
-            self._clerk.record("mended", "warning", text, evidence)
+            self._writer.record("mended", "warning", text, evidence)
 
 
 def _keys(held: list[KernelAddress]) -> list[Key]:

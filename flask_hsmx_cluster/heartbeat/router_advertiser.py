@@ -31,15 +31,15 @@ from . import topology
 from .devices import mac_of
 
 #: Shortest and longest interval between unsolicited advertisements, s.
-LEAST_S, MOST_S = 200.0, 600.0
+MIN_S, MAX_S = 200.0, 600.0
 #: Number and interval (s) of the initial advertisements after a takeover.
-FIRST, FIRST_EVERY_S = 3, 4.0
+FIRST, FIRST_INTERVAL_S = 3, 4.0
 #: Longest delay of a solicited advertisement, and shortest interval between any two, s.
 ANSWER_WITHIN_S, APART_S = 0.5, 3.0
 #: Ports served in one turn of the loop.
 AT_ONCE = 32
 #: Other routers remembered on a port, and how long a mute one is shown at most, s.
-OTHERS_KEPT, OTHERS_MOST_S = 8, 1800.0
+OTHERS_KEPT, MAX_OTHERS_S = 8, 1800.0
 
 
 class Wire(Protocol):
@@ -200,9 +200,9 @@ class Advertiser:
         port.first -= port.first > 0
         port.last, port.since = now, now if port.since is None else port.since
         if port.first:
-            port.due = now + FIRST_EVERY_S
+            port.due = now + FIRST_INTERVAL_S
         else:
-            port.advertisement, port.due = port.plan.advertisement, now + random.uniform(LEAST_S, MOST_S)
+            port.advertisement, port.due = port.plan.advertisement, now + random.uniform(MIN_S, MAX_S)
 
     def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
         for plan, advertisement in ports if self._wire else ():
@@ -252,7 +252,7 @@ def _note(port: _Port, router: OtherRouter, now: float) -> None:
     if router.lifetime_s == 0:
         port.others.pop(router.address, None)
     elif router.address in port.others or len(port.others) < OTHERS_KEPT:
-        port.others[router.address] = now + min(router.lifetime_s, OTHERS_MOST_S)
+        port.others[router.address] = now + min(router.lifetime_s, MAX_OTHERS_S)
 
 
 def _ended(before: Advertisement, advertisement: Advertisement) -> Advertisement:

@@ -43,19 +43,19 @@ from .worker_clients import (
 )
 
 #: An unproven incarnation is answered at most this often on a path, s.
-PROOF_EVERY_S = 0.01
+PROOF_INTERVAL_S = 0.01
 #: A clone is answered at most this often on a path, s: a recording must not make us flood the network.
-CLONE_ANSWER_EVERY_S = 0.2
+CLONE_ANSWER_INTERVAL_S = 0.2
 #: A clone is recorded at most this often, s.
-CLONE_NOTED_EVERY_S = 60.0
+CLONE_NOTED_INTERVAL_S = 60.0
 #: A reference address counts as reached if it was heard within this time, s.
 REFERENCE_FRESH_S = 12.0
 #: Reads per second that drain the queue of an unwatched port.
 READS = 8
 #: Maximum unicast announcements per port at a time: ARP inspection counts them too.
-UNICAST_MOST = 6
+MAX_UNICAST = 6
 #: Conflicts of addresses are reported to the core at most this often per port and MAC, s.
-SEEN_EVERY_S = 0.004
+SEEN_INTERVAL_S = 0.004
 
 
 @dataclass
@@ -104,7 +104,7 @@ class NodeRuntime:
     :param hear_additions: switches the kernel's notifications of added addresses on or off.
     :param missing: ports with networks or aliases that this machine does not have.
     :param asking: unwatched ports on which only reference addresses are probed.
-    :param dismissed: called, possibly repeatedly, when this gateway has been evicted.
+    :param evicted: called, possibly repeatedly, when this gateway has been evicted.
     :param former: paths on the old addresses of changed links; used until the peer is heard on the new ones.
     """
 
@@ -112,7 +112,7 @@ class NodeRuntime:
     core: Core
     codec: Codec
     requests: RequestSocket
-    clerk: StoreWriter
+    writer: StoreWriter
     reigns: TermMemory
     lease: AddressLease
     udp: dict[str, UdpPath]
@@ -133,14 +133,14 @@ class NodeRuntime:
     asking: Mapping[str, WatchedPort] = field(default_factory=dict)
     advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
     arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
-    dismissal: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
-    dismissed: Callable[[], None] = lambda: None
+    eviction: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
+    evicted: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
         self._proof_sent: dict[str, float] = {}
         self._clone_noted = self.clone_at = float("-inf")
         self._clone_answered: dict[str, float] = {}
-        self.reconciler = Reconciler(self.requests, self.lease, self.clerk)
+        self.reconciler = Reconciler(self.requests, self.lease, self.writer)
         #: The kind of device that a port is part of, by port.
         self.enslaved: dict[str, str] = {}
         self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
@@ -194,7 +194,7 @@ class NodeRuntime:
                 asked = frame.address in port.addresses
                 if asked or (frame.address in port.shared and frame.mac not in peers):
                     last = self._seen.get((port.name, frame.mac), float("-inf"))
-                    if now - last >= SEEN_EVERY_S:
+                    if now - last >= SEEN_INTERVAL_S:
                         if len(self._seen) > 256:
                             self._seen.clear()
                         self._seen[port.name, frame.mac] = now
@@ -211,7 +211,7 @@ class NodeRuntime:
         if isinstance(found, Received):
             self.tell(events.Heard(name, found.beat, found.rtt_s, found.stale, found.echo_at))
             return True
-        if found is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_EVERY_S:
+        if found is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_INTERVAL_S:
             self._proof_sent[name] = now
             self._send(MessageType.BEAT, only=(name,))
         elif isinstance(found, Clone):
@@ -220,24 +220,24 @@ class NodeRuntime:
 
     def _refused(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
         """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
-        if self.dismissal.heard(data, self.codec.incarnation):
-            self.dismissed()
-        elif answer := self.dismissal.answer(data, path, boot_time_s()):
+        if self.eviction.heard(data, self.codec.incarnation):
+            self.evicted()
+        elif answer := self.eviction.answer(data, path, boot_time_s()):
             send(answer)
 
     def _clone(self, name: str, found: Clone, now: float) -> None:
         """Challenge a sender with our own identity: it is a clone, or a replay of an earlier run."""
         path = next((path for path in self.ethernet.values() if path.name == name), None)
-        if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_EVERY_S:
+        if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_INTERVAL_S:
             self._clone_answered[name] = now
             beat = self._beat(MessageType.ANSWER, HandoverReason.REQUEST)
             path.send_to_group(self.codec.encode(beat, path.tag, now, response=found.challenge))
         if found.proven and path is not None:
             self.tell(events.CloneHeard(name))
         self.clone_at = now
-        if now - self._clone_noted > CLONE_NOTED_EVERY_S:
+        if now - self._clone_noted > CLONE_NOTED_INTERVAL_S:
             self._clone_noted = now
-            self.clerk.record(
+            self.writer.record(
                 "clone", "critical", "Another machine uses this gateway's identity",
                 (
                     Sentence("a signed heartbeat with our own node id came in on %(name)s", name=name),
@@ -306,7 +306,7 @@ class NodeRuntime:
                 self._announce()
         except NetworkError as error:  # the port has just gone: look at everything again
             self.stale = True
-            self.clerk.record("mend_failed", "warning",
+            self.writer.record("mend_failed", "warning",
                               Sentence("A shared address could not be mended: %(why)s", why=error.message))
 
     # Output ---------------------------------------------------------------------------------------------
@@ -379,7 +379,7 @@ class NodeRuntime:
                 case events.LeaveArbiter():
                     self.arbiter.leave()
                 case events.Note():
-                    self.clerk.record(effect.kind, effect.severity, effect.text, effect.evidence)
+                    self.writer.record(effect.kind, effect.severity, effect.text, effect.evidence)
                 case events.HandoverEnded():
                     self.ended(effect)
 
@@ -399,7 +399,7 @@ class NodeRuntime:
 
     def _claim(self, effect: events.Claim) -> None:
         self.hear_additions(False)
-        self.remember_reign(effect.term)
+        self.remember_term(effect.term)
         try:
             self.lease.hold()
         except NetworkError as error:
@@ -421,19 +421,19 @@ class NodeRuntime:
         try:
             self.lease.release()
         except NetworkError as error:
-            self.clerk.record("release_failed", "critical",
+            self.writer.record("release_failed", "critical",
                               Sentence("The addresses could not be released: %(why)s", why=error.message),
                               ("the kernel drops them when their lease ends",))
         self._forget_term()
         self.services.go(PASSIVE, self.core.why, self.core.term)
 
-    def remember_reign(self, term: Term) -> None:
+    def remember_term(self, term: Term) -> None:
         """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
         try:
             asked = self.core.preference.asked
             self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
-            self.clerk.record("reign_not_remembered", "warning",
+            self.writer.record("reign_not_remembered", "warning",
                               Sentence("The present reign could not be remembered: %(why)s", why=error.strerror),
                               ("an agent that is started again gives up the addresses first",))
 
@@ -441,7 +441,7 @@ class NodeRuntime:
         try:
             self.reigns.forget()
         except OSError as error:
-            self.clerk.record("reign_not_forgotten", "warning",
+            self.writer.record("reign_not_forgotten", "warning",
                               Sentence("A reign could not be forgotten: %(why)s", why=error.strerror))
 
     def _renew(self) -> None:
@@ -452,7 +452,7 @@ class NodeRuntime:
         except NetworkError as error:
             if error.message != self._renewal_error:  # it is tried again several times a second
                 self._renewal_error = error.message
-                self.clerk.record("renew_failed", "critical",
+                self.writer.record("renew_failed", "critical",
                                   Sentence("The lease could not be renewed: %(why)s", why=error.message))
             self._report_refusals()
             return
@@ -477,7 +477,7 @@ class NodeRuntime:
         try:
             self.lease.hold_for(int(lease_s))
         except NetworkError as error:
-            self.clerk.record("renew_failed", "critical",
+            self.writer.record("renew_failed", "critical",
                               Sentence("The lease could not be extended: %(why)s", why=error.message))
             return
         self.tell(events.Renewed(boot_time_s(), extended=True))
@@ -491,15 +491,15 @@ class NodeRuntime:
     def _announce(self, again: bool = False) -> None:
         built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
         self.announce_waits = built < len(self.lease.addresses)
-        neighbours = {name: port.neighbours.latest(UNICAST_MOST) for name, port in self.core.ports.items() if again}
+        neighbours = {name: port.neighbours.latest(MAX_UNICAST) for name, port in self.core.ports.items() if again}
         self.announcer.announce(self.frames, neighbours, again, boot_time_s())
 
     def _reserve(self, upto: int) -> None:
         def write() -> None:
-            self.clerk.ledger.reserve_term(upto)
-            self.clerk.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
+            self.writer.store.reserve_term(upto)
+            self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
 
-        self.clerk.keep("terms", write)
+        self.writer.keep("terms", write)
 
     def peer_macs(self) -> dict[str, str]:
         """Return the MACs of the peer's virtual-IP ports as far as they are known, by port name."""
@@ -510,13 +510,13 @@ class NodeRuntime:
         """Once a second: reopen closed paths, probe the references, and report reserved terms."""
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
-            self.clerk.keep("peer_macs", lambda: self.clerk.ledger.remember_peer_macs(macs))
+            self.writer.keep("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
         if self.core.role is Role.PASSIVE:
             self.services.pet(now)  # an active gateway does this with each renewal
         for path in (*self.udp.values(), *self.former.values()):
             path.open()
-        if self.clerk.reserved != self._reported_reserved:
-            self._reported_reserved = self.clerk.reserved
+        if self.writer.reserved != self._reported_reserved:
+            self._reported_reserved = self.writer.reserved
             self.tell(events.TermsReserved(self._reported_reserved))
         self._ask_references(now)
 
@@ -550,14 +550,14 @@ class NodeRuntime:
         self.advertiser.close()
 
 
-def take_turn(session: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
+def take_turn(runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
     """Run one turn of the loop or the simulator: detect a stall since ``due``, read all input, then run timers.
 
     Input comes first, so that no renewal overlooks a message of the peer (hard case ``stalls``).
     """
-    if session is not None and now - due > session.core.plan.timing.late_s:
-        session.perform(session.core.ran_late(now - due, now))
+    if runtime is not None and now - due > runtime.core.plan.timing.late_s:
+        runtime.perform(runtime.core.ran_late(now - due, now))
     for reader in readers:
         reader()
-    if session is not None:
-        session.turn()
+    if runtime is not None:
+        runtime.turn()

@@ -108,7 +108,7 @@ class Selector:
         if descriptor is not None and descriptor not in self._readers:
             self.register(descriptor, reader)
 
-    def register_anew(self, descriptor: int, reader: Callable[[], None]) -> None:
+    def reregister(self, descriptor: int, reader: Callable[[], None]) -> None:
         """Replace a reader's descriptor.
 
         A restarted worker may get its predecessor's descriptor number, which has left epoll unnoticed.

@@ -17,11 +17,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ..agent.store.background_writer import StoreWriter
-from ..decision.model import MOST_TERM, Start, Term
+from ..decision.model import MAX_TERM, Start, Term
 from ..decision.takeover import TERM_BLOCK
 from ..errors import ClusterError
 from ..linux.clock import machine_boot_id
-from ..linux.file_io import LINK, SHARED_MEMORY
+from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..sentence import Sentence
 from .data_freshness import DataFreshness, seconds_ago
 
@@ -60,7 +60,7 @@ class TermMemory:
     @classmethod
     def of(cls, state_dir: str | Path) -> TermMemory:
         """Return the memory of the gateway with this state directory."""
-        return cls(_own_directory(Path(state_dir, LINK)) / "reign")
+        return cls(_own_directory(Path(state_dir, MEMORY_LINK)) / "reign")
 
     def remember(self, reign: ActiveTerm) -> None:
         """Remember a term, in place of an earlier one.
@@ -92,7 +92,7 @@ class TermMemory:
             boot_id = written["boot_id"]
         except (OSError, ValueError, KeyError, TypeError, RecursionError):
             return None
-        sound = type(found.term) is int and 0 < found.term <= MOST_TERM and type(found.asked) is bool
+        sound = type(found.term) is int and 0 < found.term <= MAX_TERM and type(found.asked) is bool
         return found if sound and (boot_id, found.node, found.cluster) == (self._boot_id, node, cluster) else None
 
 
@@ -117,22 +117,22 @@ def _own_directory(link: Path) -> Path:
     return directory
 
 
-def stock_terms(clerk: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
+def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
     """Reserve this run's first terms on disk, before any could be needed; a restart burns what was left.
 
     :param draw: returns a random number below its argument.
     :return: the first and the last one on disk.
     """
-    before = clerk.ledger.reserved_term()
+    before = writer.store.reserved_term()
     try:
-        upto = min(before + TERM_BLOCK, MOST_TERM)
-        clerk.ledger.reserve_term(upto)
+        upto = min(before + TERM_BLOCK, MAX_TERM)
+        writer.store.reserve_term(upto)
         return before + 1, upto
     except ClusterError as error:
         # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high
         # probability. The core reports that they are not on disk.
         first = before + 1 + draw(UNWRITTEN_TERMS)
-        clerk.record("terms_not_reserved", "critical",
+        writer.record("terms_not_reserved", "critical",
                      Sentence("No terms could be reserved: %(why)s", why=error.message))
         return first, first - 1
 

@@ -41,10 +41,10 @@ ARBITER_WORDS = {
 }
 
 
-def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
+def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
     """Yield the alarm conditions that hold now."""
-    core = session.core
-    if now - session.clone_at < CLONE_SHOWN_S:
+    core = runtime.core
+    if now - runtime.clone_at < CLONE_SHOWN_S:
         alive = core.clone_near()
         yield Alarm(
             "clone", "critical",
@@ -69,7 +69,7 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
             else "Nothing needs to be done. Until it is back, a fail-over is not possible.",
         )
     elif core.plan.peer:
-        yield from _path_alarms(session, now)
+        yield from _path_alarms(runtime, now)
         yield from _arbiter_alarms(core, now)
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
@@ -77,7 +77,7 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
                         Sentence("Another device (%(conflict_mac)s) uses a virtual IP on %(name)s.",
                                  conflict_mac=port.conflict_mac.hex(":"), name=name),
                         "Find the device with this MAC and give it another address.")
-        if not port.carrier and name not in session.missing:
+        if not port.carrier and name not in runtime.missing:
             yield Alarm(f"carrier_{name}", "critical", Sentence("Port %(name)s has no cable or carrier.", name=name),
                         "Check its cable.")
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
@@ -86,27 +86,27 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
                 Sentence("The virtual IP is not seen on %(name)s by the other gateway.", name=name),
                 "Check the switch and the VLAN of this gateway's port.",
             )
-    for name in session.missing:
+    for name in runtime.missing:
         yield Alarm(f"missing_{name}", "critical",
                     Sentence("This gateway has no port %(name)s: its networks and IP aliases are not there while this "
                              "one is active.", name=name),
                     "Make the port on this gateway, under the same name as on the other one.")
-    yield from session.advertiser.alarms(now)
-    if refused := session.lease.refused:
+    yield from runtime.advertiser.alarms(now)
+    if refused := runtime.lease.refused:
         device, address = min(refused)
         more = Sentence(" and %(count)s more", count=len(refused) - 1) if len(refused) > 1 else ""
         yield Alarm("refused", "critical",
                     Sentence("This gateway's kernel refuses %(address)s%(more)s: %(why)s.",
                              address=address, more=more, why=refused[device, address].why),
                     "Look on both gateways whether IPv6, for example, is turned off on a port.")
-    if stray := session.reconciler.lasting_stray(now):
+    if stray := runtime.reconciler.lasting_stray(now):
         yield Alarm("stray", "critical",
                     Sentence("Something on this gateway sets the shared address %(stray)s again and again: both "
                              "gateways may answer.", stray=stray),
                     "Take the address out of this gateway's own network settings and scripts.")
-    if session.lease.route_problem and core.role is Role.ACTIVE:
+    if runtime.lease.route_problem and core.role is Role.ACTIVE:
         yield Alarm("routes", "critical",
-                    Sentence("Shared routes: %(route_problem)s.", route_problem=session.lease.route_problem),
+                    Sentence("Shared routes: %(route_problem)s.", route_problem=runtime.lease.route_problem),
                     "Look at their routers' addresses.")
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
         yield Alarm(
@@ -118,7 +118,7 @@ def alarms(session: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
         yield Alarm("disk", "warning", "The disk is nearly full.", "Free some space on this gateway.")
     if Cause(CauseKind.DATABASE) in core.health.causes:
         yield Alarm("database", "critical", "The database does not answer.", "Check PostgreSQL on this gateway.")
-    yield from _data_alarms(session, now)
+    yield from _data_alarms(runtime, now)
     yield from _stale_alarms(core, known)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
         yield Alarm(
@@ -138,8 +138,8 @@ def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
                     "Set HSMX_CLUSTER_ARBITER on both gateways or on neither, and HSMX_CLUSTER_ARBITER_REQUIRED alike.")
 
 
-def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
-    core = session.core
+def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+    core = runtime.core
     down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
         yield Alarm("peer", "critical",
@@ -167,11 +167,11 @@ def _path_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
             )
 
 
-def _data_alarms(session: NodeRuntime, now: float) -> Iterator[Alarm]:
-    core = session.core
+def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+    core = runtime.core
     since = degraded_since(core)
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
-    being_filled = heard and not session.database.follower.get("filled", True)
+    being_filled = heard and not runtime.database.follower.get("filled", True)
     if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
         yield Alarm("degraded", "critical",
                     Sentence("Writes are confirmed by this gateway only: %(peer)s does not have them yet.",
@@ -218,14 +218,14 @@ def _state(core: Core, path: PathEvidence, now: float) -> str:
 
 
 def snapshot(
-    session: NodeRuntime | None,
+    runtime: NodeRuntime | None,
     registry: AlarmRegistry,
     maintenance_left_s: int | None,
     dropped: int,
     known: DataFreshness,
 ) -> dict[str, Any]:
     """Return the heartbeat's part of the verb ``status``."""
-    if session is None:
+    if runtime is None:
         return {
             "node": {
                 "role": "standalone",
@@ -251,7 +251,7 @@ def snapshot(
         }
     from ..linux.clock import boot_time_s
 
-    core, now = session.core, boot_time_s()
+    core, now = runtime.core, boot_time_s()
     return {
         "node": {
             "role": core.role.name.lower(),
@@ -264,20 +264,20 @@ def snapshot(
             "health": _health(frozenset(core.health.causes), core),
         },
         "peer": _peer(core, now),
-        "paths": [_path(session, path, now) for path in core.paths.values()],
-        "virtual_ips": [_virtual_ip(session, vip, now) for vip in session.membership.settings.virtual_ips],
-        "router_advertisements": session.advertiser.as_dicts(now),
+        "paths": [_path(runtime, path, now) for path in core.paths.values()],
+        "virtual_ips": [_virtual_ip(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
+        "router_advertisements": runtime.advertiser.as_dicts(now),
         "alarms": registry.as_dicts(now),
         "readiness": _readiness(core, now),
         "preference": _preference(core),
-        "data": _data(session, now, known),
+        "data": _data(runtime, now, known),
         "arbiter": core.arbiter.word.name.lower() if core.arbiter.word is not None else None,
         "counters": {
             **{refusal.value: 0 for refusal in DropReason},
-            **session.codec.counters,
-            "mended": session.reconciler.mended,
+            **runtime.codec.counters,
+            "mended": runtime.reconciler.mended,
             "events_dropped": dropped,
-            "renewal_slowest_us": int(session.renewal_slowest_s * 1e6),
+            "renewal_slowest_us": int(runtime.renewal_slowest_s * 1e6),
         },
     }
 
@@ -309,8 +309,8 @@ def _peer(core: Core, now: float) -> dict[str, Any] | None:
     }
 
 
-def _path(session: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any]:
-    core, udp = session.core, session.udp.get(path.path.name)
+def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any]:
+    core, udp = runtime.core, runtime.udp.get(path.path.name)
     state = _state(core, path, now)
     why = ""
     if state == "down":
@@ -329,10 +329,10 @@ def _path(session: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any
     }
 
 
-def _virtual_ip(session: NodeRuntime, vip: Any, now: float) -> dict[str, Any]:
-    core = session.core
+def _virtual_ip(runtime: NodeRuntime, vip: Any, now: float) -> dict[str, Any]:
+    core = runtime.core
     held = core.role is Role.ACTIVE and core.renewed_at is not None
-    refusals = {address: refusal.why for (_device, address), refusal in session.lease.refused.items()}
+    refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
     if held and (why := refusals.get(str(vip.address.ip))):
         held, reading, text = False, "refused", f"this gateway's kernel refuses it: {why}"
     else:
@@ -356,8 +356,8 @@ def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[st
     return reading.value, words[reading.value]
 
 
-def _data(session: NodeRuntime, now: float, known: DataFreshness) -> dict[str, Any]:
-    core, seen = session.core, session.database.follower
+def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> dict[str, Any]:
+    core, seen = runtime.core, runtime.database.follower
     since = degraded_since(core)
     keys = ("streaming", "caught_up", "filled", "lag_bytes", "kept_bytes", "wal_status", "brake_ms")
     return {

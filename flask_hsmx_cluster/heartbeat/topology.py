@@ -13,7 +13,7 @@ from ..linux.router_advertisement import Advertisement, Prefix, virtual_link_loc
 from ..linux.virtual_mac import virtual_mac
 from ..settings.model import Settings, timing_of
 from ..settings.values import Interface
-from .datagram import MOST_PORTS, Challenges, Codec, EvictionNotice, path_tag
+from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
 from .transport import UdpEnds
 
 
@@ -120,7 +120,7 @@ def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
     heartbeat are watched. The core's work therefore does not grow with the number of aliases.
     """
     virtual = {vip.address for vip in settings.virtual_ips}
-    ports = list(shared_by_port(settings).items())[:MOST_PORTS]
+    ports = list(shared_by_port(settings).items())[:MAX_PORTS]
     return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
 
 
@@ -252,7 +252,7 @@ def codec_for(membership: Membership, incarnation: bytes) -> Codec:
     )
 
 
-def dismissal_for(membership: Membership) -> EvictionNotice:
+def eviction_for(membership: Membership) -> EvictionNotice:
     """Return the codec of this cluster's eviction notices."""
     keys, retired = ({key.key_id: key.secret for key in ring} for ring in (membership.keys, membership.retired))
     return EvictionNotice(_cluster_bytes(membership), keys, retired)

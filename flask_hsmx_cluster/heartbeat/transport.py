@@ -11,7 +11,7 @@ from ..linux.packet_socket import PortSocket
 #: Datagrams taken from a path in one turn of the loop.
 DATAGRAMS_PER_TURN = 32
 #: Interval of multicast Ethernet heartbeats, s: a clone must hear them too (hard case ``clones``).
-GROUP_EVERY_S = 1.0
+GROUP_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ class EthernetPath:
     def send(self, data: bytes) -> None:
         """Send to the other gateway, and once a second to the group."""
         now = boot_time_s()
-        if now - self._to_group_at >= GROUP_EVERY_S:
+        if now - self._to_group_at >= GROUP_INTERVAL_S:
             self.send_to_group(data)
             self._to_group_at = now
         elif self.wire is not None:

@@ -11,7 +11,7 @@ from ..agent.workers import ReplicatorProcess, WorkerProcess, understood
 from ..decision import events
 from ..decision.events import Severity
 from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
-from ..decision.takeover import YIELD_MOST_S
+from ..decision.takeover import MAX_YIELD_S
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 
@@ -19,14 +19,14 @@ log = logging.getLogger(__name__)
 #: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
 ENDS_EARLIER_S = 0.1
 #: Open transactions get this long to end in a handover, s.
-PATIENCE_S = 0.1
+TIMEOUT_S = 0.1
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
 #: The stage names of the services worker.
 BEFORE_ACTIVE, ACTIVE, BEFORE_PASSIVE, PASSIVE = "before_active", "after_active", "before_passive", "after_passive"
 #: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
 KEPT_LONGER_S = 2
 #: Maximum length of the arbiter's error text.
-MOST_TEXT = 400
+MAX_TEXT = 400
 WORDS = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
 
 
@@ -70,7 +70,7 @@ class DatabaseClient:
     def give_up(self) -> bool:
         """Ask to refuse writes and to wait until the peer has the last one."""
         self._granted = Term(0, "")
-        return self._send("yield", patience_s=PATIENCE_S, within_s=YIELD_MOST_S)
+        return self._send("yield", patience_s=TIMEOUT_S, within_s=MAX_YIELD_S)
 
     def demote(self) -> bool:
         """Ask to make the database read-only."""
@@ -243,7 +243,7 @@ class ArbiterClient:
 
     def _events(self, message: dict[str, Any]) -> list[events.Event]:
         if message["event"] == "seen":
-            self.seen(message["answers"] is True, str(message["text"])[:MOST_TEXT])
+            self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
             return []
         word, at = WORDS[message["word"]], float(message["at"])
         if not 0 <= at <= boot_time_s():  # a proof from the future would never grow old

@@ -29,7 +29,7 @@ from . import machine, unit
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
-_MOST_PROCESSES = 8192
+_MAX_PROCESSES = 8192
 _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
     ">=": lambda have, want: have >= want, "<": lambda have, want: have < want, "!=": lambda have, want: have != want,
     "<=": lambda have, want: have <= want, ">": lambda have, want: have > want, "==": lambda have, want: have == want,
@@ -237,7 +237,7 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
 
 def _without_group(uid: int, gid: int) -> str:
     """Return name and number of a process of a user that lacks a group; empty if there is none."""
-    for path in islice(Path("/proc").glob("[0-9]*/status"), _MOST_PROCESSES):
+    for path in islice(Path("/proc").glob("[0-9]*/status"), _MAX_PROCESSES):
         try:
             words = dict(line.split(":", 1) for line in path.read_text(errors="replace").splitlines() if ":" in line)
             if int(words["Uid"].split()[1]) != uid:

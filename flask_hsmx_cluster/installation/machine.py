@@ -17,7 +17,7 @@ from ..config import Config, ConfigVars
 from ..control import ControlClient
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..linux import file_io
-from ..linux.file_io import LINK, SHARED_MEMORY
+from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..linux.nftables import ToolFailed, run
 from ..linux.ports import write_sysctl
 from . import unit
@@ -185,7 +185,7 @@ class Installer:
 
     def _purge(self) -> None:
         state_dir = Path(self._config.state_dir)
-        memory = (state_dir / LINK).resolve()  # the agent's user, who is less trusted, has written that link
+        memory = (state_dir / MEMORY_LINK).resolve()  # the agent's user, who is less trusted, has written that link
         for directory in (memory, state_dir):
             if directory.is_dir() and (directory is state_dir or directory.parent == SHARED_MEMORY):
                 shutil.rmtree(directory)

@@ -41,13 +41,13 @@ log = logging.getLogger(__name__)
 FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
 #: Former addresses of a port that are remembered.
-MOST_REPLACED = 64
+MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
 #: How many new addresses are probed, and the timeout of each probe, s. The operator is waiting.
-MOST_PROBED, PROBE_TIMEOUT_S = 8, 0.6
+MAX_PROBED, PROBE_TIMEOUT_S = 8, 0.6
 #: Polling period while waiting for the firmware, s.
-LOOK_EVERY_S = 0.05
+LOOK_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
 #: Takes port, address and a time in s; returns the MACs that answer.
 Probe = Callable[[str, str, float], list[str]]
@@ -229,7 +229,7 @@ class InterfaceManager:
         """Return the next statement. It remembers each port's earlier addresses."""
         former = self._statement if self._statement.in_cluster else WantedAddresses()
         replaced = {
-            port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MOST_REPLACED:]
+            port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MAX_REPLACED:]
             if port in former.replaced
             else tuple(address for address in present.get(port, ()) if not address_fault(address))
             for port in wanted
@@ -304,7 +304,7 @@ class InterfaceManager:
     def _wait_for_host(self, statement: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
         while _missing(statement, self._setter.present()) and time.monotonic() < until:
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(LOOK_INTERVAL_S)
 
     def _keep(self, statement: WantedAddresses) -> None:
         _write(self._path, statement)
@@ -327,7 +327,7 @@ def check_new(
              for address in own_addresses(port)}
     macs = {str(port["mac"]) for node_ports in ports.values() for port in node_ports}
     names = {node.node_id: node.name for node in settings.nodes}
-    left = MOST_PROBED
+    left = MAX_PROBED
     for interface in settings.interfaces:
         for node, addresses in interface.addresses.items():
             former = stated(present.interfaces, node).get(interface.port, ())

@@ -26,9 +26,9 @@ from ..sentence import Sentence
 from ..settings.model import Settings
 
 #: Bytes read of a file, files looked at in a directory, processes looked at.
-MOST_BYTES, MOST_FILES, MOST_PROCESSES = 64 * 1024, 256, 8192
+MAX_BYTES, MAX_FILES, MAX_PROCESSES = 64 * 1024, 256, 8192
 #: Characters of one manager's files that are searched for addresses.
-MOST_SEARCHED = 1024 * 1024
+MAX_SEARCHED = 1024 * 1024
 #: Daemons, by the name that the kernel has of them (15 characters).
 _DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkManager"}
 #: States in which networkd has nothing to do with a port, or not yet.
@@ -43,7 +43,7 @@ _LISTS = {
 _ADDRESS = re.compile(r"[0-9A-Fa-f:.]{3,45}")
 _TRUE = {"1", "yes", "y", "true", "t", "on"}
 _FALSE = {"0", "no", "n", "false", "f", "off"}
-WATCH_EVERY_S = 60.0
+WATCH_INTERVAL_S = 60.0
 _DOCS = "docs/networks.md has the lines to write."
 _REMEDIES = {
     "systemd-networkd": f"Put KeepConfiguration=yes into the port's .network file, on both gateways; {_DOCS}",
@@ -122,7 +122,7 @@ def find_managers(
 def _running(root: Path) -> set[str]:
     """Return which daemons run. Their processes are seen where /proc hides none; else their control groups are."""
     found = set()
-    for path in islice(_entries(root / "proc"), MOST_PROCESSES):
+    for path in islice(_entries(root / "proc"), MAX_PROCESSES):
         if path.name.isdecimal() and (daemon := _DAEMONS.get(_text(path / "comm").strip())):
             found.add(daemon)
     for daemon in set(_DAEMONS.values()) - found:
@@ -204,7 +204,7 @@ def _listed(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> 
     """Return the addresses that occur in the files, in any notation."""
     wanted = {ip_address(address): address for address in addresses}
     found: dict[str, None] = {}
-    left = MOST_SEARCHED
+    left = MAX_SEARCHED
     for path in _files(root, patterns):
         text = _text(path)[:left]
         left -= len(text)
@@ -235,7 +235,7 @@ def _pairs(text: str) -> Iterator[tuple[str, str]]:
 def _files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
     for pattern in patterns:
         folder, _, name = pattern.rpartition("/")
-        entries = sorted(islice(_entries(root / folder), MOST_FILES))
+        entries = sorted(islice(_entries(root / folder), MAX_FILES))
         yield from (path for path in entries if path.match(name))
 
 
@@ -257,7 +257,7 @@ def _text(path: Path) -> str:
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             return ""
-        return os.read(descriptor, MOST_BYTES).decode(errors="replace")
+        return os.read(descriptor, MAX_BYTES).decode(errors="replace")
     except OSError:
         return ""
     finally:

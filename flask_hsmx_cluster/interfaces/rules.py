@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Placed, Port, address_fault, own_addresses
+from ..settings.addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, NetworkIndex, Port, address_fault, own_addresses
 from ..settings.model import Settings
 from ..settings.values import Address, Interface
 from .config import MAX_INTERFACES, NetworkInterface, stated
@@ -170,7 +170,7 @@ def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
     shared = [(vip.port, vip.address, "a virtual IP's") for vip in settings.virtual_ips]
     shared += [(network.port, network.address, "a subscriber network") for network in settings.networks]
     nodes = {node for entry in settings.interfaces for node in entry.addresses}
-    beside = {node: Placed([*shared, *_networks_of(node, settings, known)]) for node in nodes}
+    beside = {node: NetworkIndex([*shared, *_networks_of(node, settings, known)]) for node in nodes}
     for entry, node, address, where in _entries(settings):
         if address_fault(address):
             continue

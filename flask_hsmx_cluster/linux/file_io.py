@@ -14,7 +14,7 @@ _ADD_SEALS, _SEAL_SHRINK, _SEAL_GROW = 1033, 2, 4
 #: A tmpfs that every Linux has (shm_overview(7)). Writes never wait for a disk.
 SHARED_MEMORY = Path("/dev/shm")
 #: The symlink in the state directory that points to this gateway's directory in shared memory.
-LINK = "memory"
+MEMORY_LINK = "memory"
 
 
 def write(path: Path, content: str | bytes, *, mode: int = 0o600, owner: int = -1, group: int = -1) -> None:
@@ -45,7 +45,7 @@ def write(path: Path, content: str | bytes, *, mode: int = 0o600, owner: int = -
 
 
 
-def create(name: str, *, inherited: bool = False, size: int = 0) -> int:
+def memory_file(name: str, *, inherited: bool = False, size: int = 0) -> int:
     """Return the descriptor of a new anonymous file in memory. It never reaches a disk and ends with its last user.
 
     :param name: only visible in ``/proc``.

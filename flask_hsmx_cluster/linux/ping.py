@@ -25,7 +25,7 @@ _MAX_ANSWERS = 512
 
 
 @dataclass(frozen=True)
-class Question:
+class EchoRequest:
     """The port, source and target of a probe. Addresses and MACs are packed."""
 
     port: str
@@ -54,7 +54,7 @@ class EchoSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def ask(self, question: Question, insist: bool) -> bool:
+    def ask(self, question: EchoRequest, insist: bool) -> bool:
         """Send a ping; False if sending fails.
 
         :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
@@ -76,7 +76,7 @@ class EchoSocket:
         return found
 
 
-def _packets(question: Question, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
+def _packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
     ipv4 = len(question.target) == 4
     if insist and ipv4:
         request = struct.pack("!HHBBH", 1, _ETH_IPV4, 6, 4, 1)
@@ -91,7 +91,7 @@ def _packets(question: Question, token: int, insist: bool) -> Iterator[tuple[int
         yield _ip(question, socket.IPPROTO_TCP, syn)
 
 
-def _ip(question: Question, protocol: int, payload: bytes) -> tuple[int, bytes]:
+def _ip(question: EchoRequest, protocol: int, payload: bytes) -> tuple[int, bytes]:
     """Return the EtherType and the packet, with its checksums."""
     ends = question.source + question.target
     pseudo_header = b"" if protocol == socket.IPPROTO_ICMP else ends + struct.pack("!HH", protocol, len(payload))

@@ -16,7 +16,7 @@ from .netlink import NLM_F_CREATE, NLM_F_EXCL, RTM_DELLINK, RTM_NEWLINK, LinkMes
 from .ports import Port, prepare_port, read_ports, write_sysctl
 
 _IFF_UP = 0x1
-_NAME_MOST = 15
+_MAX_NAME = 15
 _PREFIX = "vm-"
 
 
@@ -29,9 +29,9 @@ def virtual_mac(cluster_id: str, port: str) -> str:
 def device_name(port: str) -> str:
     """Return the name of a port's macvlan."""
     name = f"{_PREFIX}{port}"
-    if len(name) <= _NAME_MOST:
+    if len(name) <= _MAX_NAME:
         return name
-    return f"{_PREFIX}{hashlib.sha256(port.encode()).hexdigest()[: _NAME_MOST - len(_PREFIX)]}"
+    return f"{_PREFIX}{hashlib.sha256(port.encode()).hexdigest()[: _MAX_NAME - len(_PREFIX)]}"
 
 
 def is_virtual(port: Port) -> bool:

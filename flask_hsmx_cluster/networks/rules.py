@@ -12,7 +12,7 @@ from ipaddress import ip_interface
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import ADDRESS_REMEDY, PORT_NAME, Placed, Port, address_fault, own_addresses
+from ..settings.addressing import ADDRESS_REMEDY, PORT_NAME, NetworkIndex, Port, address_fault, own_addresses
 from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
 from ..settings.values import Address, Interface
 from .config import (
@@ -171,7 +171,7 @@ def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]])
             for address in own_addresses(known_port):
                 others.setdefault((name, _network_of(address)), "one of a gateway's own")
     others |= {(vip.port, _network_of(vip.address)): "a virtual IP's" for vip in settings.virtual_ips}
-    placed = Placed((port, network, whose) for (port, network), whose in others.items())
+    placed = NetworkIndex((port, network, whose) for (port, network), whose in others.items())
     seen: set[tuple[str, Interface]] = set()
     for where, entry in entries(settings):
         place = (entry.port, _network_of(entry.address))

@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError
-from ..http_tls import OLD_VERSION, why_failed
+from ..http_tls import OLD_TLS_VERSION, handshake_failure
 from ..sentence import Sentence
 
 
@@ -31,7 +31,7 @@ ANSWER_S = 30.0
 #: Total timeout, unless the agent allows more. An agent of version 0.1 kills this process after 30 s.
 ALL_S = 20
 #: Characters of a server's answer that are shown.
-ANSWER_MOST = 200
+MAX_ANSWER = 200
 
 
 class DeliveryFailed(ClusterError):
@@ -65,9 +65,9 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
                                        host=host, verify_message=error.verify_message),
                               "Enter its fingerprint if it is the right server.")  # fmt: skip
     if isinstance(error, ssl.SSLError):
-        old = getattr(error, "reason", None) in OLD_VERSION
+        old = getattr(error, "reason", None) in OLD_TLS_VERSION
         remedy = "Turn on TLS 1.2 or later there." if old else "Is it the right port, and the right protection?"
-        return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=why_failed(error)), remedy)
+        return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=handshake_failure(error)), remedy)
     if isinstance(error, TimeoutError):
         return DeliveryFailed(Sentence("%(where)s does not answer in time.", where=where),
                               "Is it reachable from this gateway?")
@@ -86,8 +86,8 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
 def excerpt(answer: str | bytes) -> str:
     """Shorten a server's reply to one printable line."""
     text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
-    text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * ANSWER_MOST]).split())
-    return text if len(text) <= ANSWER_MOST else text[: ANSWER_MOST - 1] + "…"
+    text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * MAX_ANSWER]).split())
+    return text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
 
 
 def tls(fingerprint: str) -> ssl.SSLContext:

@@ -21,7 +21,7 @@ from .message import Message, body, subject
 #: The EHLO name. By default, smtplib would block on a DNS lookup of the host name.
 HELLO = "[127.0.0.1]"
 #: Maximum size of the TLS alert that answers a disconnect, bytes. It is never acknowledged, but is not mail content.
-ALERT_MOST = 85
+MAX_ALERT = 85
 
 #: SMTP code and text by recipient.
 Refusals = dict[str, tuple[int, bytes]]
@@ -136,7 +136,7 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
 
 def _unacknowledged(connection: socket.socket) -> bool:
     """Return whether part of the mail is still in the TCP send queue."""
-    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > ALERT_MOST
+    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_ALERT
 
 
 def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:

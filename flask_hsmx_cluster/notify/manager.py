@@ -43,25 +43,25 @@ COVERED = (
     "settings_pending", "settings_refused", "preflight", "was_replaced", "terms_used_up",
 )  # fmt: skip
 #: Limit on the alarms in one report.
-MOST_TOLD = 200
+MAX_TOLD = 200
 #: A passive gateway that is not ready is an alarm after this time, s.
 NOT_READY_S = 60.0
 log = logging.getLogger(__name__)
-LOOK_EVERY_S = 3.0
+LOOK_INTERVAL_S = 3.0
 #: ... where there is no target.
-IDLE_EVERY_S = 10.0
+IDLE_INTERVAL_S = 10.0
 #: A passive gateway reports at least this often, s.
-HAND_OVER_EVERY_S = 30.0
+HAND_OVER_INTERVAL_S = 30.0
 #: How long its report is valid, s.
 TOLD_LASTS_S = 90.0
 #: A passive gateway notifies directly after failing to forward for this long, s.
 ALONE_AFTER_S = 15.0
 #: Messages that are on their way at once.
-MOST_SENDING = 3
+MAX_SENDING = 3
 #: Events that are looked at after a restart.
-EVENTS_MOST = 100
+MAX_EVENTS = 100
 #: How many ids of the peer's notices are remembered.
-TAKEN_MOST = 1000
+MAX_TAKEN = 1000
 #: Failures in a row after which that is an alarm of its own.
 FAILURES_SHOWN = 3
 
@@ -74,7 +74,7 @@ def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gat
     :raises KeyError, TypeError: a row is malformed.
     """
     found = {}
-    for row in list(rows)[:MOST_TOLD]:
+    for row in list(rows)[:MAX_TOLD]:
         key = clean(row["key"])
         severity = "critical" if row["severity"] == "critical" else "warning"
         ident = identity(key, node, other)
@@ -127,10 +127,10 @@ class NotifyManager(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, status: Callable[[], Json],
+        self, cluster: Cluster, rpc: PeerRPC, status: Callable[[], Json],
         send: Callable[[Target, Message], SenderProcess] = SenderProcess,
     ) -> None:  # fmt: skip
-        self._cluster, self._exchange, self._status, self._send = cluster, exchange, status, send
+        self._cluster, self._rpc, self._status, self._send = cluster, rpc, status, send
         self._lock = threading.RLock()
         self._memory = StateFile.load(cluster.config.state_dir)
         self._sending: dict[str, SenderProcess] = {}
@@ -143,10 +143,10 @@ class NotifyManager(Manager):
         self._started_at = self._in_step_at = boot_time_s()
         self._not_ready = AlarmRegistry()
         self.speaks = False
-        exchange.handle("news", self._on_news)
+        rpc.handle("news", self._on_news)
 
     def periodic_jobs(self) -> Periodic:
-        return {"notifications": (lambda: LOOK_EVERY_S if self.targets() else IDLE_EVERY_S, self.look)}
+        return {"notifications": (lambda: LOOK_INTERVAL_S if self.targets() else IDLE_INTERVAL_S, self.look)}
 
     def targets(self) -> dict[str, Target]:
         """Return the targets in force that are switched on, by name."""
@@ -210,11 +210,11 @@ class NotifyManager(Manager):
         memory, recorded = self._memory, self._cluster.store.recorded
         if recorded == self._recorded:
             return
-        self._recorded, rows = recorded, self._cluster.store.events(EVENTS_MOST)
+        self._recorded, rows = recorded, self._cluster.store.events(MAX_EVENTS)
         newest = rows[0]["id"] if rows else 0
         if memory.seen is not None and newest > memory.seen:
             fresh = [row for row in reversed(rows) if row["id"] > (memory.seen or 0)]
-            self._events = [*self._events, *events(fresh, self._cluster.config.node_name)][-EVENTS_MOST:]
+            self._events = [*self._events, *events(fresh, self._cluster.config.node_name)][-MAX_EVENTS:]
         memory.seen = newest
 
     def _skip_events(self) -> None:
@@ -248,7 +248,7 @@ class NotifyManager(Manager):
         return {}, {peer} if peer else set()
 
     def _may_send(self, name: str) -> bool:
-        return name not in self._sending and len(self._sending) < MOST_SENDING
+        return name not in self._sending and len(self._sending) < MAX_SENDING
 
     def _send_put_off(self, targets: dict[str, Target]) -> None:
         """Retry deferred recipients. This runs in either role, because the peer does not know them."""
@@ -300,11 +300,11 @@ class NotifyManager(Manager):
             # Notices that are being sent from here would arrive twice.
             waiting = {name: state.hand_over() for name, state in self._states().items() if name not in self._sending}
             events, (handed_at, handed) = list(self._events), self._handed
-        if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_EVERY_S:
+        if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_INTERVAL_S:
             self._in_step_at = now
             return True
         try:
-            answer = self._exchange.ask(
+            answer = self._rpc.ask(
                 "news", timeout_s=3.0, events=[notice.as_dict() for notice in events],
                 alarms=[{key: getattr(alarm, key) for key in ("ident", "gateway", *Alarm._fields)} for alarm in alarms],
                 waiting={name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
@@ -331,9 +331,9 @@ class NotifyManager(Manager):
             other = self._cluster.node_id
             peer = self._cluster.require_heads().applied.settings.peer_of(other)
             alarms = collect_alarms(report["alarms"], sender, other, peer.name if peer else "")
-            events = [Notice.from_dict(notice) for notice in list(report["events"])[:EVENTS_MOST]]
-            waiting = {str(name): [Notice.from_dict(notice) for notice in list(news)[:EVENTS_MOST]]
-                       for name, news in list(dict(report["waiting"]).items())[:EVENTS_MOST]}  # fmt: skip
+            events = [Notice.from_dict(notice) for notice in list(report["events"])[:MAX_EVENTS]]
+            waiting = {str(name): [Notice.from_dict(notice) for notice in list(news)[:MAX_EVENTS]]
+                       for name, news in list(dict(report["waiting"]).items())[:MAX_EVENTS]}  # fmt: skip
         except (KeyError, TypeError, ValueError, AttributeError):
             raise RequestRefused("This is no news.") from None
         with self._lock:
@@ -341,12 +341,12 @@ class NotifyManager(Manager):
             self._peer_report = now, sender, alarms
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
             new = received - self._taken.keys()  # they are repeated after a lost reply
-            self._taken = dict.fromkeys([*self._taken, *new][-TAKEN_MOST:])
+            self._taken = dict.fromkeys([*self._taken, *new][-MAX_TAKEN:])
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
                 self._states()[name].tell(fresh, now, limits_of(target))
             self._memory.save()
-            return {"told": {name: self._states()[name].ledger(now) for name in targets}}
+            return {"told": {name: self._states()[name].history(now) for name in targets}}
 
     # -- verbs and status ---------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ SEVERITIES = ("info", "warning", "critical")
 #: Longest text of a notice, characters.
 LONGEST = 600
 #: Longest subject, characters.
-SUBJECT_MOST = 150
+MAX_SUBJECT = 150
 _SIGNS = {
     "raised": "ALARM", "reminder": "STILL", "over": "OVER", "passed": "CAME AND WENT", "event": "EVENT", "test": "TEST",
 }  # fmt: skip
@@ -116,7 +116,7 @@ def subject(message: Message) -> str:
     first = _by_urgency(message.news)[0]
     more = f" (+{len(message.news) - 1})" if len(message.news) > 1 else ""
     text = f"[{message.gateway}] {_SIGNS[first.kind]}: {first.text}"
-    room = SUBJECT_MOST - len(more)
+    room = MAX_SUBJECT - len(more)
     return (text if len(text) <= room else text[: room - 1] + "…") + more
 
 

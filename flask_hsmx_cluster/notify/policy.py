@@ -18,15 +18,15 @@ BETWEEN_S = 30.0
 #: After a failure: the first wait, and the longest, s.
 RETRY_S = (10.0, 3600.0)
 #: Limit on waiting notices. Beyond it the least severe, oldest first, are dropped and counted.
-MOST_WAITING = 100
+MAX_WAITING = 100
 #: Limit on alarm histories. Further alarms wait for others to clear, so that none is notified repeatedly.
-MOST_SAID = 300
+MAX_HISTORY = 300
 #: After a start a missing alarm does not count as cleared for this long, s. Its check may not have run yet.
 GRACE_S = 45.0
 #: Waits before each further attempt for recipients whom a mail server has put off, s; greylisting takes minutes.
 PUT_OFF_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
 #: Messages that may wait for that; of more the oldest are given up.
-MOST_PUT_OFF = 20
+MAX_PUT_OFF = 20
 
 
 @dataclass(frozen=True)
@@ -178,14 +178,14 @@ class TargetState:
         self.waiting.append(news.named())
 
     def _bound(self, now: float) -> None:
-        while len(self.waiting) > MOST_WAITING:
+        while len(self.waiting) > MAX_WAITING:
             least = min(self.waiting, key=lambda notice: ("info", "warning", "critical").index(notice.severity))
             self.waiting.remove(least)
             self.dropped += 1
 
     def _fits(self, alarm: Notice) -> bool:
         """Return whether the history can take an alarm, evicting a cleared one. A critical alarm always fits."""
-        if len(self.said) >= MOST_SAID and alarm.severity != "critical":
+        if len(self.said) >= MAX_HISTORY and alarm.severity != "critical":
             past = next((ident for ident, said in self.said.items() if not said.open and ident not in self.present), "")
             if not past:
                 return False
@@ -227,12 +227,12 @@ class TargetState:
         """
         if attempts < len(PUT_OFF_S):
             self.put_off.append(PutOff(news, to, now + PUT_OFF_S[attempts], attempts))
-        if attempts >= len(PUT_OFF_S) or len(self.put_off) > MOST_PUT_OFF:
-            self.flaw, self.put_off = why, self.put_off[-MOST_PUT_OFF:]
+        if attempts >= len(PUT_OFF_S) or len(self.put_off) > MAX_PUT_OFF:
+            self.flaw, self.put_off = why, self.put_off[-MAX_PUT_OFF:]
 
     # -- the other gateway ------------------------------------------------------------------------------------
 
-    def ledger(self, now: float) -> list[dict[str, Any]]:
+    def history(self, now: float) -> list[dict[str, Any]]:
         """Return the history of delivered notices, for the peer."""
         unsent = {notice.ident for notice in self.waiting}
         return [
@@ -240,12 +240,12 @@ class TargetState:
             for ident, said in self.said.items() if ident not in unsent
         ]  # fmt: skip
 
-    def adopt(self, ledger: Iterable[Mapping[str, Any]], now: float) -> None:
+    def adopt(self, history: Iterable[Mapping[str, Any]], now: float) -> None:
         """Replace the history with the peer's.
 
         :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
         """
-        self.said = dict(map(lambda row: _said(row, now), list(ledger)[:MOST_SAID]))
+        self.said = dict(map(lambda row: _said(row, now), list(history)[:MAX_HISTORY]))
         self.present = {ident for ident, said in self.said.items() if said.open}
 
     def hand_over(self) -> list[Notice]:
@@ -291,7 +291,7 @@ class TargetState:
         :param passed_s: since then, s.
         :raises KeyError, TypeError, ValueError, AttributeError: it cannot be read.
         """
-        state = cls(waiting=[Notice.from_dict(row) for row in data["waiting"]][:MOST_WAITING], waits_since=now)
+        state = cls(waiting=[Notice.from_dict(row) for row in data["waiting"]][:MAX_WAITING], waits_since=now)
         state.dropped = int(data["dropped"])
         state.flaw = str(data.get("flaw", ""))  # version 0.1 keeps neither
         for row in data.get("put_off", ()):

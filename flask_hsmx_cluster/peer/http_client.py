@@ -96,7 +96,7 @@ class _Attempts(ExitStack):
         self.waiting: dict[int, tuple[PeerRoute, http.client.HTTPConnection]] = {}
         self.refusal: PeerUnavailable | None = None
         self._errors: dict[PeerRoute, Exception] = {}
-        self._poll = select.poll()
+        self._selector = select.poll()
 
     def send(self, route: PeerRoute, port: int, path: str, body: bytes, until: float) -> bool:
         """Send the request over one more route; False if that has failed."""
@@ -117,13 +117,13 @@ class _Attempts(ExitStack):
             return False
         self._errors[route] = TimeoutError()  # unless something comes
         self.waiting[line.fileno()] = route, connection
-        self._poll.register(line, select.POLLIN)
+        self._selector.register(line, select.POLLIN)
         return True
 
     def wait(self, until: float, deadline: float) -> tuple[PeerRoute, bytes] | None:
         """Return the first good answer that begins before ``until``, and its route."""
-        while self.waiting and (ready := self._poll.poll(1000 * _left_s(until))):
-            self._poll.unregister(ready[0][0])
+        while self.waiting and (ready := self._selector.poll(1000 * _left_s(until))):
+            self._selector.unregister(ready[0][0])
             route, connection = self.waiting.pop(ready[0][0])
             # An answer that has begun may stall, too. The next route keeps some time.
             end = (until + deadline) / 2

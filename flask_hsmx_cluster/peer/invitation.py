@@ -134,14 +134,14 @@ class Creator:
     :param data: None if the database is never shared.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, data: ReplicationManager | None = None) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, data: ReplicationManager | None = None) -> None:
         self._cluster = cluster
         self._data = data
         self._lock = threading.Lock()
         self._offerer: pairing.Offerer | None = None
         self._guest: _Guest | None = None
         self._window: EchoWindow | None = None
-        exchange.handle("joined", self._on_joined, strangers=True)
+        rpc.handle("joined", self._on_joined, strangers=True)
 
     def new_code(self) -> Json:
         """Return a new code, which invalidates the previous one.
@@ -242,7 +242,7 @@ class Creator:
         if facts.node_id != joiner:
             raise ValueError("node id")
         heads = self._cluster.require_heads()
-        own = self._cluster.facts(self._cluster.hot.ports())
+        own = self._cluster.facts(self._cluster.heartbeat.ports())
         if self._has_other(heads, joiner):
             raise ChecksFailed(list(checks.check_membership(False, own)))
         self._guest = _Guest(facts, ends_from(arguments["ends"]))
@@ -259,7 +259,7 @@ class Creator:
 
     def _layouts(self, joiner: str, arguments: Json) -> Json:
         self._guest_of(joiner)
-        names = [str(name) for name in arguments["names"]][: replication_preflight.LAYOUTS_MOST]
+        names = [str(name) for name in arguments["names"]][: replication_preflight.MAX_LAYOUTS]
         found = self._data.layouts(names) if self._data else {}
         return {"layouts": [layout.to_dict() for layout in found.values()]}
 
@@ -291,7 +291,7 @@ class Creator:
     def _propose(self, joiner: str, _arguments: Json) -> Json:
         guest, cluster = self._guest_of(joiner), self._cluster
         settings = self._settings_with(guest)
-        ports = cluster.hot.ports()
+        ports = cluster.heartbeat.ports()
         own = cluster.facts(ports)
         report = Report()
         report.add("settings", checks.check_settings(settings, own, guest.facts))

@@ -79,10 +79,10 @@ class Joining:
     :param data: None if the database is never shared.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, post: Post, data: ReplicationManager | None = None) -> None:
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, post: Post, data: ReplicationManager | None = None) -> None:
         self._cluster = cluster
         self._data = data
-        self._exchange = exchange
+        self._rpc = rpc
         self._post = post
 
     def join(self, address: str, code: str, ends: Ends) -> Json:
@@ -93,9 +93,9 @@ class Joining:
             host, port = parse_address(address, cluster.config.http_port)
             secret = pairing.code_hash(code)
             cluster.become_own_machine()
-            self._check_ends(cluster.facts(cluster.hot.ports()), ends)
+            self._check_ends(cluster.facts(cluster.heartbeat.ports()), ends)
             channel = self._begin(PeerRoute(_source_for(host, ends), host), port, secret)
-            own = cluster.facts(cluster.hot.ports())
+            own = cluster.facts(cluster.heartbeat.ports())
             reply = channel.ask("introduce", facts=own.to_dict(), ends=write(ends))
             try:
                 creator = Facts.from_dict(reply["facts"])
@@ -166,7 +166,7 @@ class Joining:
     def _preflight(
         self, channel: _Conversation, own: Facts, creator: Facts, settings: Settings, member: bool
     ) -> Report:
-        report, probe = Report(), self._cluster.hot.probe_address
+        report, probe = Report(), self._cluster.heartbeat.probe_address
         report.add("membership", list(checks.check_membership(False, creator)))
         report.add("versions", list(checks.check_versions(own, creator)))
         report.add("clock", list(checks.check_clock(own.wall_s, creator)))
@@ -269,7 +269,7 @@ class Joining:
         routes = (PeerRoute("", host), *between.values())
         target = Recipient(facts.node_id, port, routes, cluster.store.keys())
         try:
-            answer = self._exchange.ask("joined", timeout_s=4.0, target=target, digest=revision.digest)
+            answer = self._rpc.ask("joined", timeout_s=4.0, target=target, digest=revision.digest)
         except PeerUnavailable as error:
             raise PeerUnavailable(
                 Sentence("Both agreed, but the other gateway's last answer is missing: %(why)s", why=error.message),
@@ -285,14 +285,14 @@ class Joining:
         cluster = self._cluster
         with cluster.state_lock:
             try:
-                cluster.hot.apply(cluster.membership(heads))
+                cluster.heartbeat.apply(cluster.membership(heads))
             except ClusterError:
                 # The peer has applied settings that fail here. Leave, so that it does not wait for us.
-                cluster.hot.apply(None)
-                other = self._exchange.peer(heads)
+                cluster.heartbeat.apply(None)
+                other = self._rpc.peer(heads)
                 cluster.store.forget_cluster()
                 with suppress(ClusterError):
-                    self._exchange.ask("left", timeout_s=4.0, target=other)
+                    self._rpc.ask("left", timeout_s=4.0, target=other)
                 raise
             cluster.store.finish_joining(heads)
         peer = cluster.store.peer()

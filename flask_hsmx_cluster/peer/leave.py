@@ -29,13 +29,13 @@ class Leaving:
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, creator: Creator, hand_over: Callable[[], object]
+        self, cluster: Cluster, rpc: PeerRPC, creator: Creator, hand_over: Callable[[], object]
     ) -> None:
         self._cluster = cluster
-        self._exchange = exchange
+        self._rpc = rpc
         self._creator = creator
         self._hand_over = hand_over
-        exchange.handle("left", self._on_left)
+        rpc.handle("left", self._on_left)
 
     def leave(self, force: bool = False) -> dict[str, Any]:
         """Leave the cluster and notify the peer, which continues alone. With ``force``, it may be unreachable.
@@ -75,9 +75,9 @@ class Leaving:
 
     def _take_leave(self, force: bool) -> Recipient | None:
         """Hand the role over. Return the peer, or None if it is unreachable."""
-        other = self._exchange.peer()
+        other = self._rpc.peer()
         try:
-            self._exchange.ask("hello", timeout_s=3.0, target=other)
+            self._rpc.ask("hello", timeout_s=3.0, target=other)
         except Replaced:
             return None  # it goes on alone already
         except ClusterError as error:
@@ -100,7 +100,7 @@ class Leaving:
     def _tell(self, other: Recipient) -> bool:
         """Tell the peer that this one has left; return whether it knows."""
         try:
-            self._exchange.ask("left", target=other)
+            self._rpc.ask("left", target=other)
         except ClusterError as error:
             log.warning("The other gateway was not told that this one has left: %s", error.message)
             return False
@@ -134,16 +134,16 @@ class Leaving:
     def _sign_of_life(self) -> str:
         """Return evidence that the peer is alive; empty if there is none."""
         cluster = self._cluster
-        snapshot = cluster.hot.snapshot()
+        snapshot = cluster.heartbeat.snapshot()
         heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
         if heard or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
             return Sentence("it is heard on %(heard)s", heard=heard[0]) if heard else "it is heard"
         for vip in cluster.require_heads().applied.settings.virtual_ips:
             address = str(vip.address.ip)
-            if cluster.hot.probe_address(vip.port, address, PROBE_S):
+            if cluster.heartbeat.probe_address(vip.port, address, PROBE_S):
                 return Sentence("something else answers at %(address)s", address=address)
         try:
-            self._exchange.ask("hello", timeout_s=2.0)
+            self._rpc.ask("hello", timeout_s=2.0)
         except Replaced:
             pass  # that is an answer, too
         except ClusterError:

@@ -35,14 +35,14 @@ COPIES = 4
 LARGEST = 65535
 _Size = Annotated[int, between(1, LARGEST)]
 #: Packets that a listener reads at most: a guest may flood it.
-MOST_READ = 256
+MAX_READ = 256
 _SIOCGIFMTU = 0x8921
 _IFREQ = struct.Struct("16si20x")
 #: Level, then the kernel's options MTU_DISCOVER and MTU.
 _IPV4, _IPV6 = (socket.IPPROTO_IP, 10, 14), (socket.IPPROTO_IPV6, 23, 24)
 _DONT_FRAGMENT = 2
 JOB = "path MTU"
-EVERY_S = 30.0
+INTERVAL_S = 30.0
 ASK_S = 4.0
 #: Probes may arrive this long after the answer that says that they were sent, s.
 LATE_S = 0.2
@@ -123,7 +123,7 @@ def largest(listener: socket.socket, token: bytes, mtu: int, headers: int, deadl
     """
     found, beginning = 0, bytearray(len(token))
     with suppress(OSError):
-        for _ in range(MOST_READ):
+        for _ in range(MAX_READ):
             listener.settimeout(max(0.0, deadline - time.monotonic()))
             size = listener.recv_into(beginning, 0, socket.MSG_TRUNC) + headers
             if beginning == token:
@@ -161,8 +161,8 @@ class PathMtu(Manager):
     :param soon: runs a job now.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, soon: Callable[[str], None]) -> None:
-        self._cluster, self._exchange, self._soon = cluster, exchange, soon
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
+        self._cluster, self._rpc, self._soon = cluster, rpc, soon
         self._measuring = threading.Lock()  # two listeners would take each other's probes
         self._lock = threading.Lock()  # for what follows; never held while the other gateway is asked
         self._peer_name = ""
@@ -170,7 +170,7 @@ class PathMtu(Manager):
         self._living: set[str] = set()
         self._inbound: dict[str, MtuReading] = {}
         self._outbound: dict[str, MtuReading] = {}
-        exchange.handle("probe_mtu", self._on_probe)
+        rpc.handle("probe_mtu", self._on_probe)
 
     @property
     def measured(self) -> bool:
@@ -178,7 +178,7 @@ class PathMtu(Manager):
         return bool(self._inbound)
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (EVERY_S, self.measure)}
+        return {JOB: (INTERVAL_S, self.measure)}
 
     def alarms(self) -> list[Alarm]:
         """Return an alarm for each path that drops large packets."""
@@ -242,7 +242,7 @@ class PathMtu(Manager):
             for name, probe in probes.items():
                 with suppress(OSError):
                     listeners[name], tokens[name] = stack.enter_context(probe.listener()), os.urandom(_TOKEN)
-            reply = self._exchange.ask(
+            reply = self._rpc.ask(
                 "probe_mtu",
                 ASK_S,
                 tokens={name: token.hex() for name, token in tokens.items()},
@@ -277,7 +277,7 @@ class PathMtu(Manager):
 
     def _living_paths(self) -> dict[str, Probe]:
         """Look at the heartbeat's paths, and return how to probe those that are not down."""
-        seen, udp_port = self._cluster.hot.snapshot(), self._cluster.config.heartbeat_port
+        seen, udp_port = self._cluster.heartbeat.snapshot(), self._cluster.config.heartbeat_port
         paths = seen["paths"]
         probes: dict[str, Probe] = {
             path["name"]: OverUdp(path["port"], path["local"], path["remote"], udp_port)
@@ -286,7 +286,7 @@ class PathMtu(Manager):
         }
         linked = {probe.port for probe in probes.values()}  # one cable, one alarm
         if bare := [path for path in paths if path["port"] not in linked]:
-            macs = self._cluster.hot.peer_macs()
+            macs = self._cluster.heartbeat.peer_macs()
             probes |= {
                 path["name"]: OverEthernet(path["port"], mac) for path in bare if (mac := macs.get(path["port"]))
             }

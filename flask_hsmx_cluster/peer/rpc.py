@@ -295,7 +295,7 @@ class PeerRPC:
             raise RequestRefused("There is no other gateway in the cluster.", "Let it join with a pairing code.")
         facts = cluster.store.peer()
         http_port = facts.http_port if facts and facts.node_id == peer.node_id else cluster.config.http_port
-        seen = cluster.hot.snapshot()
+        seen = cluster.heartbeat.snapshot()
 
         def routes(of: Settings) -> list[PeerRoute]:
             by_kind = routes_between(of, node_id, peer.node_id)

@@ -19,7 +19,7 @@ from ..services.manager import ServicesManager
 from . import config
 
 PPPOE_JOB = "PPPoE: look"
-LOOK_EVERY_S = 1.0
+LOOK_INTERVAL_S = 1.0
 #: Retry delay after a failed report to the peer, s.
 SHARE_AGAIN_S = 10.0
 _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
@@ -32,13 +32,13 @@ class PPPoEManager(Manager):
     :param services: knows the process that dials.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, services: ServicesManager) -> None:
-        self._cluster, self._exchange, self._services = cluster, exchange, services
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, services: ServicesManager) -> None:
+        self._cluster, self._rpc, self._services = cluster, rpc, services
         self._states: dict[str, str] = {}
         self._shared: list[dict[str, Any]] = []
         self._share_at = 0.0
-        exchange.handle("pppoe", lambda _sender, wish: self._here(str(wish.get("name")), wish.get("connect") is True))
-        exchange.handle("pppoe_sessions", lambda _sender, report: self._on_sessions(report.get("sessions")))
+        rpc.handle("pppoe", lambda _sender, wish: self._here(str(wish.get("name")), wish.get("connect") is True))
+        rpc.handle("pppoe_sessions", lambda _sender, report: self._on_sessions(report.get("sessions")))
 
     def periodic_jobs(self) -> Periodic:
         return {PPPOE_JOB: (self._period_s, self.look)}
@@ -46,7 +46,7 @@ class PPPoEManager(Manager):
     def _period_s(self) -> float:
         heads = self._cluster.heads()
         awake = self._services.needed() or self._states or self._shared or (heads and heads.applied.settings.pppoe)
-        return LOOK_EVERY_S if awake else DORMANT_S
+        return LOOK_INTERVAL_S if awake else DORMANT_S
 
     def status(self) -> list[dict[str, Any]]:
         """Return how the connections are on this gateway."""
@@ -74,7 +74,7 @@ class PPPoEManager(Manager):
         """
         if self._cluster.role() == "active":
             return self._here(name, connect)
-        return self._exchange.ask("pppoe", timeout_s=5.0, name=name, connect=connect)
+        return self._rpc.ask("pppoe", timeout_s=5.0, name=name, connect=connect)
 
     def _here(self, name: str, connect: bool) -> dict[str, Any]:
         if self._cluster.role() != "active":
@@ -102,7 +102,7 @@ class PPPoEManager(Manager):
         if boot_time_s() < self._share_at or not self._cluster.has_peer(self._cluster.require_heads()):
             return
         try:
-            self._exchange.ask("pppoe_sessions", timeout_s=2.0, sessions=sessions)
+            self._rpc.ask("pppoe_sessions", timeout_s=2.0, sessions=sessions)
             self._shared = sessions
         except PeerUnavailable:
             self._share_at = boot_time_s() + SHARE_AGAIN_S

@@ -33,13 +33,13 @@ RELEASE_S = 0.4
 #: Added to the bound of the other gateway's process: it needs a moment to end what it runs, s.
 MARGIN_S = 0.1
 #: Dialling takes this long at most, s.
-DIAL_MOST_S = 40.0
+MAX_DIAL_S = 40.0
 #: Waits between two attempts, s: the first, and the longest. It doubles, and varies by a fifth.
 REDIAL_S = (1.0, 60.0)
 #: ... after a refused password: providers close an account that asks too often.
 REFUSED_S = (15.0, 600.0)
 #: An active gateway without a session is an alarm after this time, s, or as soon as it is known why.
-PATIENCE_S = 15.0
+TIMEOUT_S = 15.0
 #: A session that lasts this long resets the back-off, s.
 LASTED_S = 30.0
 
@@ -102,10 +102,10 @@ class Dialler:
                 if now >= self._end_by:
                     self.pppd.kill()
                 return max(self._end_by, now + 0.05)
-            if not self.up and now - self.since > DIAL_MOST_S:
-                self.pppd.told.fault = f"The provider did not finish within {DIAL_MOST_S:.0f} s."
+            if not self.up and now - self.since > MAX_DIAL_S:
+                self.pppd.told.fault = f"The provider did not finish within {MAX_DIAL_S:.0f} s."
                 self.release(now)
-            return now + 60 if self.up else self.since + DIAL_MOST_S + 0.01
+            return now + 60 if self.up else self.since + MAX_DIAL_S + 0.01
         progress = self.pppd.told
         ended = bool(self._end_by) and not progress.fault
         lasted_s = now - self.since if was_up else 0.0
@@ -340,7 +340,7 @@ class PPPoE:
         }
 
     def _alarms(self, line: Dialler, now: float) -> Iterator[Alarm]:
-        if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > PATIENCE_S):
+        if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > TIMEOUT_S):
             return
         yield Alarm(f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
                     Sentence("PPPoE connection %(name)s is down. %(fault)s",

@@ -23,7 +23,7 @@ from .config import Connection
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
 #: LCP echo interval, s, and the number of unanswered echoes that ends a session.
-ECHO_EVERY_S, ECHOES_LOST = 2, 3
+ECHO_INTERVAL_S, ECHOES_LOST = 2, 3
 #: PADI timeout, s (it doubles), and number of attempts.
 DISCOVERY_S, DISCOVERIES = 1, 3
 #: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
@@ -35,7 +35,7 @@ ROUTE_METRIC = 5
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}")
 LONGEST_LOG_LINE = 4096
 #: Maximum log output per read, bytes. A pppd that writes more is killed.
-LOG_MOST = 256 * 1024
+MAX_LOG = 256 * 1024
 _ETHERTYPE, _PADT = 0x8863, 0xA7
 
 
@@ -62,7 +62,7 @@ def options(connection: Connection, privileged: bool) -> str:
         "nodetach", "maxfail 1", "hide-password", "noipdefault", "noproxyarp",
         "noaccomp", "nopcomp", "noccp", "novj", "noipv6",
         f"mtu {size}", f"mru {size}",
-        f"lcp-echo-interval {ECHO_EVERY_S}", f"lcp-echo-failure {ECHOES_LOST}",
+        f"lcp-echo-interval {ECHO_INTERVAL_S}", f"lcp-echo-failure {ECHOES_LOST}",
         f"lcp-restart {ASK_AGAIN_S}", f"lcp-max-configure {ASKED}", "lcp-max-terminate 1",
         f"ipcp-restart {ASK_AGAIN_S}", f"ipcp-max-configure {ASKED}",
         f"ipparam {quoted(connection.name)}",
@@ -225,7 +225,7 @@ class Pppd:
         process = self._process
         if process is None or self.code is not None:
             return False
-        closed, left = False, LOG_MOST
+        closed, left = False, MAX_LOG
         try:
             while left > 0:
                 if closed := not (data := os.read(self.fileno(), 65536)):

@@ -61,7 +61,7 @@ def check_new_ports(
 
 
 #: Maximum number of new addresses probed per port. Probing that many takes ten seconds.
-MOST_PROBED = 100
+MAX_PROBED = 100
 #: Asks who answers for many addresses, see :meth:`HeartbeatService.probe_addresses`.
 ProbeMany = Callable[[Mapping[str, Sequence[str]]], Mapping[tuple[str, str], Sequence[str]]]
 
@@ -69,12 +69,12 @@ ProbeMany = Callable[[Mapping[str, Sequence[str]]], Mapping[tuple[str, str], Seq
 def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -> Iterator[Finding]:
     """Does anybody answer for an address of a network, or an alias, that shall be ours?
 
-    :param new: each with its place in the settings; of a port the first :data:`MOST_PROBED` are looked for.
+    :param new: each with its place in the settings; of a port the first :data:`MAX_PROBED` are looked for.
     """
     wanted: dict[str, list[str]] = {}
     for _where, entry in new:
         addresses = wanted.setdefault(entry.port, [])
-        if len(addresses) < MOST_PROBED:
+        if len(addresses) < MAX_PROBED:
             addresses.append(str(entry.address.ip))
     if not wanted:
         return
@@ -94,4 +94,4 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
 
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
     """Return how many new addresses :func:`check_shared` leaves out."""
-    return sum(max(0, count - MOST_PROBED) for count in Counter(entry.port for _where, entry in new).values())
+    return sum(max(0, count - MAX_PROBED) for count in Counter(entry.port for _where, entry in new).values())

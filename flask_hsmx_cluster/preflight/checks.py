@@ -27,16 +27,16 @@ from ..settings.values import Json, PortNumber, Text, between, matches, max_leng
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
 #: Oldest protocol that this version still understands.
-PROTOCOL_LEAST = 1
+MIN_PROTOCOL = 1
 CLOCK_DIFFERENCE_S = 5.0
-DISK_FREE_LEAST = 50 * 1024 * 1024
+MIN_DISK_FREE = 50 * 1024 * 1024
 #: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
 #: address with every shared one.
-MOST_PORTS, MOST_ADDRESSES = 2048, 4096
+MAX_PORTS, MAX_ADDRESSES = 2048, 4096
 
 #: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
 ECHO_WINDOW_S = 0.6
-ECHO_EVERY_S = 0.05
+ECHO_INTERVAL_S = 0.05
 
 #: The label of each check in the report.
 CHECKS = {
@@ -131,7 +131,7 @@ class _PeerPort:
     mtu: Annotated[int, between(0, 1 << 20)] = 0
 
 
-_PeerPorts = Annotated[list[_PeerPort], max_length(MOST_PORTS)]
+_PeerPorts = Annotated[list[_PeerPort], max_length(MAX_PORTS)]
 
 
 def ports_from(data: Any) -> tuple[Port, ...]:
@@ -144,7 +144,7 @@ def ports_from(data: Any) -> tuple[Port, ...]:
          "addresses": list(port.addresses[:256]), "leased": list(port.leased[:256])}
         for port in read(_PeerPorts, data)
     )  # fmt: skip
-    if sum(len(port["addresses"]) for port in ports) > MOST_ADDRESSES:
+    if sum(len(port["addresses"]) for port in ports) > MAX_ADDRESSES:
         raise ValueError("too many addresses")
     return ports
 
@@ -155,7 +155,7 @@ def ports_from(data: Any) -> tuple[Port, ...]:
 def check_disk(state_dir: str) -> Iterator[Finding]:
     """Check the free disk space for the node store."""
     free = shutil.disk_usage(state_dir).free
-    if free < DISK_FREE_LEAST:
+    if free < MIN_DISK_FREE:
         yield Finding(
             "disk_space",
             Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
@@ -366,7 +366,7 @@ class EchoWindow:
             try:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind((route.local, self._port))
-                listener.settimeout(ECHO_EVERY_S)
+                listener.settimeout(ECHO_INTERVAL_S)
             except OSError:
                 listener.close()
                 continue
@@ -402,9 +402,9 @@ class EchoWindow:
 
     def _listen(self, kind: str, route: PeerRoute, listener: socket.socket | None) -> None:
         if listener is None:
-            time.sleep(ECHO_EVERY_S)
+            time.sleep(ECHO_INTERVAL_S)
             return
-        until = time.monotonic() + ECHO_EVERY_S
+        until = time.monotonic() + ECHO_INTERVAL_S
         while time.monotonic() < until:
             try:
                 data, source = listener.recvfrom(2048)

@@ -17,7 +17,7 @@ from ..settings.values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
 
 #: Most ports of one gateway that are tried.
-MOST_SERVICES = 8
+MAX_SERVICES = 8
 #: The error if nothing listens on a port, or if a firewall rejects the connection.
 REFUSED = "connection refused"
 
@@ -111,8 +111,8 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
                           f"links.{kind}", blocking=False)
 
 
-_Services = Annotated[list[Service], max_length(MOST_SERVICES)]
-_Trials = Annotated[list[Trial], max_length(3 * MOST_SERVICES)]
+_Services = Annotated[list[Service], max_length(MAX_SERVICES)]
+_Trials = Annotated[list[Trial], max_length(3 * MAX_SERVICES)]
 
 
 def services_from(data: Any) -> list[Service]:

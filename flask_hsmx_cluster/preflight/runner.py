@@ -33,7 +33,7 @@ class LocalPreflight:
     def run(self, settings: Settings | None, heads: Heads | None) -> Report:
         """Check settings on this gateway. Without settings, run only the checks that need none."""
         config = self._cluster.config
-        report, node_id, ports = Report(), self._cluster.node_id, self._cluster.hot.ports()
+        report, node_id, ports = Report(), self._cluster.node_id, self._cluster.heartbeat.ports()
         report.add("disk", list(checks.check_disk(config.state_dir)))
         report.add("files", list(check_files(config)))
         if self._arbiter is not None:
@@ -64,5 +64,5 @@ class LocalPreflight:
 
     def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
         """Return the MACs that answer for an address, except the peer's."""
-        ours = self._cluster.hot.peer_macs().get(port)
-        return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac != ours]
+        ours = self._cluster.heartbeat.peer_macs().get(port)
+        return [mac for mac in self._cluster.heartbeat.probe_address(port, address, timeout_s) if mac != ours]

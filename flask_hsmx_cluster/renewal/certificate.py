@@ -15,8 +15,8 @@ DAY_S = 86400
 #: A certificate that ends within so many days is an alarm.
 WARNING_DAYS, CRITICAL_DAYS = 30, 7
 #: Names of a certificate that are kept, and characters of each.
-MOST_NAMES, MOST_CHARACTERS = 20, 253
-Names = Annotated[tuple[Annotated[str, printable(MOST_CHARACTERS)], ...], max_length(MOST_NAMES)]
+MAX_NAMES, MAX_CHARACTERS = 20, 253
+Names = Annotated[tuple[Annotated[str, printable(MAX_CHARACTERS)], ...], max_length(MAX_NAMES)]
 Timestamp = Annotated[int, between(1 - 2**40, 2**40 - 1)]
 
 
@@ -32,7 +32,7 @@ class Certificate:
 
     fingerprint: Annotated[str, matches("[0-9a-f]{64}")]
     names: Names
-    issuer: Annotated[str, printable(MOST_CHARACTERS)]
+    issuer: Annotated[str, printable(MAX_CHARACTERS)]
     not_before: Timestamp
     not_after: Timestamp
 

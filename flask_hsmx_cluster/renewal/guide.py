@@ -20,9 +20,9 @@ KINDS: tuple[Kind, ...] = get_args(Kind)
 StepKey = Literal["install", "reboot", "seen", "failover"]
 State = Literal["done", "now", "next"]
 #: Maximum length of a text in a gateway's report.
-MOST_TEXT = 128
+MAX_TEXT = 128
 #: Maximum lead of the peer's renewal number. A larger one is bogus, and could exhaust the counter.
-MOST_AHEAD = 1000
+MAX_AHEAD = 1000
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class GatewayFacts:
     boot: Text
     https: bool
     certificate: Certificate | None
-    problem: Annotated[str, printable(MOST_TEXT)]
+    problem: Annotated[str, printable(MAX_TEXT)]
     firmware: Text
     version: Text
     protocol: Annotated[int, between(0, 65535)]
@@ -101,7 +101,7 @@ class Guide:
 
     def is_newer_than(self, other: Guide | None) -> bool:
         """Return whether this renewal supersedes another. Equal ones do not supersede each other."""
-        if self.number - (other.number if other else 0) > MOST_AHEAD:
+        if self.number - (other.number if other else 0) > MAX_AHEAD:
             return False
         return other is None or self._rank() > other._rank()
 

@@ -20,7 +20,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
-from ..preflight.checks import PROTOCOL_LEAST
+from ..preflight.checks import MIN_PROTOCOL
 from ..sentence import Sentence
 from ..settings.values import Json
 from ..version import PROTOCOL, __version__
@@ -38,9 +38,9 @@ _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "tab
 _REMEDY = "Renew it, the passive gateway's first: the page Certificates and upgrades guides through it."
 JOB = "certificates"
 #: The job's period: while a renewal is under way, while something is not seen, and else, s.
-UNDER_WAY_EVERY_S, UNSEEN_EVERY_S, EVERY_S = 5.0, 15.0, 3600.0
+UNDER_WAY_INTERVAL_S, UNSEEN_INTERVAL_S, INTERVAL_S = 5.0, 15.0, 3600.0
 #: While a renewal is under way, the own port is looked at this often, s.
-LOOK_EVERY_S = 15.0
+LOOK_INTERVAL_S = 15.0
 #: The other gateway may look at its port before it answers, s.
 ASK_TIMEOUT_S, ASK_LOOK_TIMEOUT_S = 3.0, 10.0
 #: A web server that is started again shows its certificate before that, s.
@@ -164,11 +164,11 @@ class RenewalManager(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, data_alarms: Callable[[], Iterable[Alarm]],
+        self, cluster: Cluster, rpc: PeerRPC, data_alarms: Callable[[], Iterable[Alarm]],
         soon: Callable[[str], None], see: Callable[[str], Certificate] = look,
     ) -> None:  # fmt: skip
-        self._cluster, self._exchange, self._data_alarms, self._soon, self._see = (
-            cluster, exchange, data_alarms, soon, see
+        self._cluster, self._rpc, self._data_alarms, self._soon, self._see = (
+            cluster, rpc, data_alarms, soon, see
         )  # fmt: skip
         self._looking, self._guiding = threading.Lock(), threading.RLock()
         self._boot = machine_boot_id()
@@ -176,20 +176,20 @@ class RenewalManager(Manager):
         self._problem = ""
         self._looked_at = self._unseen_since = float("-inf")
         self._peer_report: tuple[GatewayFacts, float] | None = None
-        exchange.handle("renewal", self._on_renewal)
+        rpc.handle("renewal", self._on_renewal)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._period_s, self.run)}
 
     def _period_s(self) -> float:
         if self.under_way() is not None:
-            return UNDER_WAY_EVERY_S
+            return UNDER_WAY_INTERVAL_S
         unseen = bool(self._cluster.config.https) and self._certificate is None
-        return UNSEEN_EVERY_S if unseen or (self._peer() is not None and self._peer_report is None) else EVERY_S
+        return UNSEEN_INTERVAL_S if unseen or (self._peer() is not None and self._peer_report is None) else INTERVAL_S
 
     def run(self) -> str:
         """Probe the certificate if that is due, and exchange facts with the peer."""
-        if boot_time_s() - self._looked_at >= LOOK_EVERY_S or self._certificate is None:
+        if boot_time_s() - self._looked_at >= LOOK_INTERVAL_S or self._certificate is None:
             self._look()
         if self._peer() is None:
             self._peer_report = None
@@ -215,7 +215,7 @@ class RenewalManager(Manager):
             try:
                 seen, problem = self._see(where), ""
             except ClusterError as error:
-                seen, problem = None, error.message[: guides.MOST_TEXT]
+                seen, problem = None, error.message[: guides.MAX_TEXT]
             before = self._certificate
             if problem and not self._problem:
                 self._unseen_since = boot_time_s()
@@ -231,7 +231,7 @@ class RenewalManager(Manager):
         return GatewayFacts(
             self._cluster.node_id, config.node_name, self._boot, bool(config.https), self._certificate, self._problem,
             config.firmware_version, __version__, PROTOCOL,
-            max(PROTOCOL_LEAST, heads.applied.settings.protocol if heads else 0),
+            max(MIN_PROTOCOL, heads.applied.settings.protocol if heads else 0),
         )  # fmt: skip
 
     # -- the peer -----------------------------------------------------------------------------------------------
@@ -247,7 +247,7 @@ class RenewalManager(Manager):
         :param looks: the peer probes its port first.
         """
         guide = self._guide()
-        reply = self._exchange.ask(
+        reply = self._rpc.ask(
             "renewal", ASK_LOOK_TIMEOUT_S if looks else ASK_TIMEOUT_S, look=looks, facts=self.own().as_dict(),
             guide=guide and guide.as_dict(),
         )  # fmt: skip
@@ -382,7 +382,7 @@ class RenewalManager(Manager):
     # -- status -------------------------------------------------------------------------------------------------
 
     def _active(self) -> str | None:
-        seen = self._cluster.hot.snapshot()
+        seen = self._cluster.heartbeat.snapshot()
         if seen["node"]["role"] == "active":
             return self._cluster.node_id
         return str(seen["peer"]["id"]) if seen["peer"] and seen["peer"]["role"] == "active" else None

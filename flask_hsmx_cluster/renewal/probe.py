@@ -13,9 +13,9 @@ from cryptography import x509
 from cryptography.x509.oid import ExtensionOID, NameOID
 
 from ..errors import ClusterError
-from ..http_tls import why_failed
+from ..http_tls import handshake_failure
 from ..sentence import Sentence
-from .certificate import MOST_CHARACTERS, MOST_NAMES, Certificate
+from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
 
 #: Timeout of each socket operation.
 STEP_S = 3.0
@@ -53,7 +53,7 @@ def look(host: str, port: int) -> Certificate:
     except TimeoutError:
         raise NotSeen(Sentence("%(where)s does not answer in time", where=where)) from None
     except ssl.SSLError as error:
-        raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=why_failed(error))) from None
+        raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))) from None
     except OSError as error:
         raise NotSeen(Sentence("%(where)s cannot be reached (%(why)s)",
                                where=where, why=error.strerror or type(error).__name__)) from None
@@ -82,8 +82,8 @@ def _names(found: x509.Certificate) -> tuple[str, ...]:
     except x509.ExtensionNotFound:
         texts = []
     texts = texts or [str(name.value) for name in found.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
-    return tuple(dict.fromkeys(map(_clean, texts[:MOST_NAMES])))
+    return tuple(dict.fromkeys(map(_clean, texts[:MAX_NAMES])))
 
 
 def _clean(text: str) -> str:
-    return "".join(char if char.isprintable() else " " for char in text)[:MOST_CHARACTERS]
+    return "".join(char if char.isprintable() else " " for char in text)[:MAX_CHARACTERS]

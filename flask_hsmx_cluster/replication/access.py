@@ -336,7 +336,7 @@ def pin_certificate(connection: Connection, pem: str) -> str:
 @lru_cache(maxsize=4)  # descriptors are never closed; certificates rarely change
 def pin_here(pem: str) -> str:
     """Return a path to the certificate that is private to this process."""
-    descriptor = file_io.create("peer-certificate")
+    descriptor = file_io.memory_file("peer-certificate")
     os.write(descriptor, pem.encode())
     return f"/proc/self/fd/{descriptor}"
 

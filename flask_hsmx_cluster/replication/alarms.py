@@ -28,7 +28,7 @@ GONE_S = 3.0
 #: ... and one that has had no error for this long is well again, s.
 CALM_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
-WHY_EVERY_S = 3.0
+WHY_INTERVAL_S = 3.0
 
 
 class ApplyWatch:
@@ -132,7 +132,7 @@ class DataChecks:
             self._trouble = None
         if not (under_way and self._watch.stopped):  # an attempt to get past the change does not end the alarm
             self._watch.look(shown["streams"], now, role == "passive" and peer_active and not under_way)
-        if self._watch.stopped and now - self._asked_why >= WHY_EVERY_S:
+        if self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S:
             self._asked_why = now
             self._link.ask("check", passive=True)
 

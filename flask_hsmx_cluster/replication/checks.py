@@ -18,7 +18,7 @@ from ..logs import Trouble
 from ..sentence import Sentence
 from . import access, requirements, subscriptions, table_checks
 from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
-from .connections import Connection, connect, failure_in, failures, fetch_one, remedy_for
+from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
 from .names import PUBLICATIONS, SCHEMA
 from .quarantine import archived_copies
 from .row_sql import Rows
@@ -31,9 +31,9 @@ from .write_fence import unguarded
 #: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
 WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
 #: Minimum free space on the database's disk, in bytes and as a fraction.
-DISK_LEAST, DISK_PART = 512 * 1024 * 1024, 0.05
+MIN_DISK, DISK_PART = 512 * 1024 * 1024, 0.05
 #: Findings per report. If many tables have the same problem, a few examples suffice.
-MOST_FINDINGS = 60
+MAX_FINDINGS = 60
 #: So much of the server's log is searched for the reason of a worker's end, bytes.
 LOG_READ = 64 * 1024
 _SLOTS = b"""
@@ -79,7 +79,7 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> C
     """
     result = CheckReport()
     with failures("The shared tables cannot be looked at"):
-        declared, now = gateway.declared, table_checks.present(connection, gateway.declared)
+        declared, now = gateway.declared, table_checks.present_scope(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _columns_missing(table_checks.located(connection, declared), now)
@@ -135,7 +135,7 @@ def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
     """
     if not all(stream.enabled for stream in subscriptions.streams(connection)):
         return []  # a rejoin is under way, or to come
-    anew = subscriptions.fetch_anew(connection, shared_tables(peer, PUBLICATIONS).values())
+    anew = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
     return [f"{', '.join(anew)}: made anew on the active gateway, and fetched again"] if anew else []
 
 
@@ -149,7 +149,7 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
     done = []
     for stream in subscriptions.streams(connection):
         subscribed = subscriptions.subscribed(connection, stream.name)
-        sent = shared_tables(peer, subscriptions.TAKES[stream.name])
+        sent = shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_shared(scope, table) for table in new):
             continue
@@ -162,7 +162,7 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
                     sql.Identifier(stream.name)
                 )
             )
-            subscriptions.note(connection, new)
+            subscriptions.record_followed(connection, new)
         done.append(f"{', '.join(table.name for table in new)}: being copied, and followed afterwards")
     return done
 
@@ -185,7 +185,7 @@ def _empty(connection: Connection, table: SharedTable) -> None:
 
 
 def _being_copied(connection: Connection) -> Iterator[Finding]:
-    for subscription in subscriptions.TAKES:
+    for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
                 yield Finding("table_copying",
@@ -244,7 +244,7 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
 
 def _disk(connection: Connection) -> Iterator[Finding]:
     found = table_checks.disk(connection)
-    if found is not None and found[0] < max(DISK_LEAST, DISK_PART * found[1]):
+    if found is not None and found[0] < max(MIN_DISK, DISK_PART * found[1]):
         yield Finding(
             "database_disk",
             Sentence("Only %(mb)s MB are free on the disk of this gateway's database.", mb=found[0] // 10 ** 6),
@@ -265,12 +265,12 @@ def last_failure(connection: Connection) -> str:
     if not size:  # a pipe, a socket, the journal
         return ""
     data = fetch_one(connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - LOG_READ), LOG_READ)
-    return failure_in(bytes(data).decode(errors="replace"))
+    return last_apply_error(bytes(data).decode(errors="replace"))
 
 
 def as_dict(result: CheckReport) -> dict[str, object]:
     """Return the form that travels to the agent."""
-    findings = [finding.as_dict() for finding in result.findings[:MOST_FINDINGS]]
+    findings = [finding.as_dict() for finding in result.findings[:MAX_FINDINGS]]
     return {"findings": findings, "done": result.done, "renew": result.renew}
 
 

@@ -26,7 +26,7 @@ from .names import FOLLOWS, SUBSCRIPTION, WAITS
 _NAME = """SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1"""
 log = logging.getLogger(__name__)
 #: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
-LOOK_EVERY_S = 0.05
+LOOK_INTERVAL_S = 0.05
 LOOK_SELDOM_S = 1.0
 _FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE d.datname = current_database() AND subname = %s AND subenabled"""
@@ -35,7 +35,7 @@ _PACE_QUERY = b"""SELECT current_setting('synchronous_standby_names') = %s,
 #: The lag must shrink linearly to zero within this time, s.
 CATCH_UP_S: Final = 5.0
 #: Each transaction is slowed by this much at most, ms.
-MOST_MS: Final = 50
+MAX_MS: Final = 50
 #: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
 GIVE_UP_S: Final = 30.0
 #: Throttling expires unless it is renewed within this time, s.
@@ -199,7 +199,7 @@ class Pace:
                 flush_each_commit(own, waits)
             before = waits
             if not waits and time.monotonic() - notified_at < LOOK_SELDOM_S:
-                time.sleep(LOOK_EVERY_S)  # it is in force in a moment
+                time.sleep(LOOK_INTERVAL_S)  # it is in force in a moment
             else:
                 select.select([peer], [], [], LOOK_SELDOM_S)
 
@@ -246,7 +246,7 @@ class WriteThrottle:
         if at - self._low_at > GIVE_UP_S:
             self.ms = 0
         elif left > self._first * (1 - (at - self._began) / CATCH_UP_S):
-            self.ms = min(max(1, self.ms * 2), MOST_MS)
+            self.ms = min(max(1, self.ms * 2), MAX_MS)
         else:
             self.ms //= 2
         return self.ms

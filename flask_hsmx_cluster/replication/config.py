@@ -63,7 +63,7 @@ class ReplicatorConfig:
         return self.peer.node_id if self.peer else ""
 
 
-def setup_from(arguments: Json) -> ReplicatorConfig:
+def config_from(arguments: Json) -> ReplicatorConfig:
     """Return the configuration in the agent's message."""
     return ReplicatorConfig(
         dsn=arguments["dsn"],

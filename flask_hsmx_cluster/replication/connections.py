@@ -66,13 +66,13 @@ SESSION = (
 #: Advancing a slot would log three lines each time.
 QUIET = " -c log_min_messages=fatal"
 #: Connection parameters that quickly detect a peer that has lost power.
-PROMPT: dict[str, Any] = {
+FAST_KEEPALIVES: dict[str, Any] = {
     "keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3000,
 }  # fmt: skip
 #: Timeout for waiting on a slot or on the active gateway's WAL flush.
-SLOT_PATIENCE_S: Final = 15.0
+SLOT_TIMEOUT_S: Final = 15.0
 #: Largest file that is read or written, bytes.
-MAX_BYTES = 1024 * 1024
+MAX_FILE_BYTES = 1024 * 1024
 # The input is truncated if the server is killed, so the checksum is verified before the rename.
 _WRITE = """
 umask 077
@@ -112,7 +112,7 @@ def table_in(context: str) -> str:
     return found[1] or found[2] if found else ""
 
 
-def failure_in(log: str) -> str:
+def last_apply_error(log: str) -> str:
     """Return the last failure of a replication worker in a server log.
 
     The log also contains user data, so parsing is a single pass whatever the content.
@@ -257,7 +257,7 @@ def snapshot(gateways: Gateways, slot: str, patience_s: float) -> Iterator[Snaps
 
 def wait_for_flush(peer: Connection, position: str) -> None:
     """Wait until the peer has flushed its WAL: a snapshot may include commits that a crash could still lose."""
-    deadline = time.monotonic() + SLOT_PATIENCE_S
+    deadline = time.monotonic() + SLOT_TIMEOUT_S
     while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
         if time.monotonic() > deadline:
             raise DatabaseFailure("The active gateway does not write its log to disk.", "See its disk and its log.")
@@ -269,14 +269,14 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     """Read a file on the server; None if it does not exist.
 
     :raises DatabaseFailure: the server may not read it.
-    :raises RequestRefused: it is larger than :data:`MAX_BYTES`.
+    :raises RequestRefused: it is larger than :data:`MAX_FILE_BYTES`.
     """
     with failures(f"PostgreSQL cannot read {path}"):
-        content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_BYTES + 1)
+        content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_FILE_BYTES + 1)
     if content is None:
         return None
-    if len(content) > MAX_BYTES:
-        raise RequestRefused(Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_BYTES),
+    if len(content) > MAX_FILE_BYTES:
+        raise RequestRefused(Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
                              "See what is in it.")
     return bytes(content)
 
@@ -293,9 +293,11 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
     if not path.startswith("/") or not path.isprintable():
         raise RequestRefused(Sentence("%(path)s is no absolute path.", path=f"{path!r:.100}"),
                              "See PostgreSQL's settings.")
-    if len(content) > MAX_BYTES:
-        raise RequestRefused(Sentence("%(path)s would be larger than %(limit)s bytes.", path=path, limit=MAX_BYTES),
-                             "See what is in it.")
+    if len(content) > MAX_FILE_BYTES:
+        raise RequestRefused(
+            Sentence("%(path)s would be larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
+            "See what is in it.",
+        )
     program = shlex.join(["sh", "-euc", _WRITE, "sh", path, sha256(content).hexdigest()])
     with failures(f"PostgreSQL cannot write {path}"), connection.transaction():
         connection.execute("CREATE TEMPORARY TABLE hsmx_cluster_file (content bytea) ON COMMIT DROP")

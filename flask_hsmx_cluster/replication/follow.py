@@ -26,7 +26,7 @@ from .scope import Scope
 from .task import BackgroundTask
 
 #: How long open transactions of the peer are waited for, s.
-PATIENCE_S: Final = 600.0
+TIMEOUT_S: Final = 600.0
 _COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
 _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
 log = logging.getLogger(__name__)
@@ -45,7 +45,9 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
 
 def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     own, peer = gateways.own, gateways.peer
-    publications = [name for stream in subscriptions.subscriptions(scope) for name in subscriptions.TAKES[stream]]
+    publications = [
+        name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
+    ]
     tables = list(shared_tables(peer, publications, scope).values())
     ours = list(counterparts(own, tables).values())
     subscriptions.forget_subscriptions(own)
@@ -60,7 +62,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
     try:
         for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
             subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
-        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", PATIENCE_S) as seen:
+        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", TIMEOUT_S) as seen:
             progress.step = "copies the other gateway's data"
             began = time.monotonic()
 
@@ -88,7 +90,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
         subscriptions.advance_origin(own, name, seen.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
-        subscriptions.note(own, tables)
+        subscriptions.record_followed(own, tables)
         for name in subscriptions.subscriptions(scope):
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
 

@@ -37,26 +37,26 @@ FORMER_S = 30.0
 log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
-SET_UP_EVERY_S = 2.0
+SET_UP_INTERVAL_S = 2.0
 #: A database that is prepared later is noticed after this time at the latest, s.
-NOTICE_EVERY_S = 5.0
-TEND_EVERY_S = 1.0
-FOLLOW_EVERY_S = 1.0
+NOTICE_INTERVAL_S = 5.0
+TEND_INTERVAL_S = 1.0
+FOLLOW_INTERVAL_S = 1.0
 #: How long a join waits for replication to begin, s.
 FIRST_STEPS_S = 15.0
-FIRST_STEPS_EVERY_S = 0.5
-CHECK_EVERY_S = 60.0
-COMPARE_EVERY_S = 1.0
+FIRST_STEPS_INTERVAL_S = 0.5
+CHECK_INTERVAL_S = 60.0
+COMPARE_INTERVAL_S = 1.0
 #: How often the peer's facts are requested, s. Alarms are sent at once.
-FACTS_EVERY_S = 10.0
+FACTS_INTERVAL_S = 10.0
 #: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
 ASK_S, ASK_AGAIN_S = 3.0, 15.0
 #: A hand-over refuses writes only after the other gateway has confirmed one within this time, s.
 REHEARSED_S = 0.1
 #: It is given this long to do so, s; each single write is waited for this long.
-REHEARSE_MOST_S, REHEARSAL_MOST_S = 5.0, 1.0
-REHEARSE_EVERY_S = 0.1
-LINK_EVERY_S = 0.5
+MAX_REHEARSE_S, MAX_REHEARSAL_S = 5.0, 1.0
+REHEARSE_INTERVAL_S = 0.1
+LINK_INTERVAL_S = 0.5
 
 
 def link_addresses(settings: Settings, node_id: str) -> list[str]:
@@ -119,10 +119,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     NOT_READY = logging.WARNING, "The database is not ready yet"
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
+        self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
     ) -> None:
         super().__init__(worker, started)
-        self._cluster, self._exchange = cluster, exchange
+        self._cluster, self._rpc = cluster, rpc
         self._peer_facts: dict[str, Any] | None = None
         self._unseen: ClusterError | None = None
         self._scope = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
@@ -137,14 +137,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._links = DataLinks()
         self._strange = Trouble(log, "The other gateway's database is known")
         self._patience_s = ASK_S
-        exchange.handle("data_facts", lambda _sender, _arguments: self._facts())
-        exchange.handle("data_alarms", self._on_alarms)
-        exchange.handle("data_fork", lambda _sender, _arguments: self._fork())
+        rpc.handle("data_facts", lambda _sender, _arguments: self._facts())
+        rpc.handle("data_alarms", self._on_alarms)
+        rpc.handle("data_fork", lambda _sender, _arguments: self._fork())
 
     # -- jobs -------------------------------------------------------------------------------------------------
 
     def periodic_jobs(self) -> Periodic:
-        return {"replication: set-up": (lambda: SET_UP_EVERY_S if self.shared else NOTICE_EVERY_S, self.set_up)}
+        return {"replication: set-up": (lambda: SET_UP_INTERVAL_S if self.shared else NOTICE_INTERVAL_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
         """Call back once it is noticed that the database is shared; at once if it is: till then no other job runs."""
@@ -156,11 +156,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
-            "replication: positions": (TEND_EVERY_S, self.tend),
-            "replication: follow": (FOLLOW_EVERY_S, self.follow),
-            "replication: checks": (CHECK_EVERY_S, self.check),
-            "replication: compare declarations": (COMPARE_EVERY_S, self.compare),
-            "replication: link": (LINK_EVERY_S, self.choose_link),
+            "replication: positions": (TEND_INTERVAL_S, self.tend),
+            "replication: follow": (FOLLOW_INTERVAL_S, self.follow),
+            "replication: checks": (CHECK_INTERVAL_S, self.check),
+            "replication: compare declarations": (COMPARE_INTERVAL_S, self.compare),
+            "replication: link": (LINK_INTERVAL_S, self.choose_link),
         }
 
     @property
@@ -281,7 +281,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _ask_facts(self, peer_id: str) -> dict[str, Any] | None:
         if self._peer_facts is None or self._peer_facts["node_id"] != peer_id:
             try:
-                answer = self._exchange.ask("data_facts", self._patience_s)
+                answer = self._rpc.ask("data_facts", self._patience_s)
                 self._peer_facts = {**peer_replies.facts(answer), "node_id": peer_id}
             except ClusterError as error:
                 self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
@@ -301,7 +301,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if self._in_force is None:
             self.update_alarms()
             return self._problem.message if self._problem else "not set up yet"
-        peer = self._cluster.hot.snapshot()["peer"]
+        peer = self._cluster.heartbeat.snapshot()["peer"]
         role = self._cluster.role()
         try:
             if role == "active":
@@ -329,7 +329,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return str(shown["following"]["step"])
         if shown.get("follows") and not shown["following"]["error"]:
             return "follows"
-        fork = peer_replies.fork(self._exchange.ask("data_fork", 5.0))
+        fork = peer_replies.fork(self._rpc.ask("data_fork", 5.0))
         if fork["role"] != "active":
             return "the other gateway is not active"
         self._worker.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
@@ -345,7 +345,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         while time.monotonic() < deadline:
             if self._shown.get("follows") or self._shown.get("following", {}).get("tables"):
                 return []
-            time.sleep(FIRST_STEPS_EVERY_S)
+            time.sleep(FIRST_STEPS_INTERVAL_S)
         status = self.status()
         following = status.get("following", {})
         why = status["problem"] or following.get("error") or following.get("step") or "nothing was copied yet"
@@ -373,7 +373,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         peer = self._in_force["peer"] if self._in_force else None
         if peer is None:
             return "no other gateway"
-        paths = self._cluster.hot.snapshot()["paths"]
+        paths = self._cluster.heartbeat.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
         addresses = sorted(peer["addresses"], key=lambda address: address in avoided)
@@ -390,11 +390,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         try:
             if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
                 self._checks.last_sent = alarms
-                self._exchange.ask("data_alarms", 3.0, alarms=alarms)
-            if (now := boot_time_s()) - self._facts_at < FACTS_EVERY_S:
+                self._rpc.ask("data_alarms", 3.0, alarms=alarms)
+            if (now := boot_time_s()) - self._facts_at < FACTS_INTERVAL_S:
                 return "compared"
             self._facts_at = now
-            facts = peer_replies.facts(self._exchange.ask("data_facts", 3.0))
+            facts = peer_replies.facts(self._rpc.ask("data_facts", 3.0))
         except PeerUnavailable as error:
             self._checks.peer_silent()
             return f"not yet: {error.message}"
@@ -469,10 +469,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if self._in_force is None or self._cluster.role() != "active":
             return
-        deadline = time.monotonic() + REHEARSE_MOST_S
+        deadline = time.monotonic() + MAX_REHEARSE_S
         while True:
             try:
-                answer = self._worker.ask("confirm", REHEARSE_MOST_S, patience_s=REHEARSAL_MOST_S)
+                answer = self._worker.ask("confirm", MAX_REHEARSE_S, patience_s=MAX_REHEARSAL_S)
             except ClusterError as error:
                 log.warning("The hand-over is not rehearsed: %s", error.message)
                 return
@@ -480,13 +480,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 return
             if time.monotonic() > deadline:
                 break
-            time.sleep(REHEARSE_EVERY_S)
+            time.sleep(REHEARSE_INTERVAL_S)
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
         took = "took" if answer["confirmed"] else "was waited for in vain for"
         raise RequestRefused(Sentence("%(name)s confirms writes too slowly for a hand-over: the last one %(took)s "
                                       "%(seconds)s s, and for %(limit)s s none took less than %(rehearsed_s)s s.",
                                       name=peer.name if peer else "The other gateway", took=took,
-                                      seconds=f"{answer['took_s']:.2f}", limit=f"{REHEARSE_MOST_S:.0f}",
+                                      seconds=f"{answer['took_s']:.2f}", limit=f"{MAX_REHEARSE_S:.0f}",
                                       rehearsed_s=REHEARSED_S),
                              "No write was refused. See whether its database follows, and repeat when it is less busy.")
 

@@ -17,13 +17,13 @@ from ..errors import ClusterError
 from ..sentence import Sentence
 
 #: PostgreSQL allows 1600 columns in a table.
-MOST_COLUMNS: Final = 1600
+MAX_COLUMNS: Final = 1600
 #: PostgreSQL allows 63 bytes in a name, unless it was compiled otherwise.
-MOST_NAME: Final = 1024
+MAX_NAME_LENGTH: Final = 1024
 #: Tables that one stream may describe.
-MOST_RELATIONS: Final = 100_000
+MAX_RELATIONS: Final = 100_000
 #: PostgreSQL's own bound of one value is 1 GiB.
-MOST_VALUE: Final = 1 << 30
+MAX_VALUE: Final = 1 << 30
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _BEGIN: Final = struct.Struct(">QqI")
@@ -279,8 +279,8 @@ class Decoder:
         _ends(data, position)
         # PostgreSQL leaves the schema out where it is pg_catalog.
         relation = Relation(relation_id, schema or "pg_catalog", table, identity, tuple(columns))
-        if relation_id not in self._relations and len(self._relations) >= MOST_RELATIONS:
-            raise MalformedMessage(Sentence("more than %(limit)s tables", limit=MOST_RELATIONS))
+        if relation_id not in self._relations and len(self._relations) >= MAX_RELATIONS:
+            raise MalformedMessage(Sentence("more than %(limit)s tables", limit=MAX_RELATIONS))
         self._relations[relation_id] = relation
         if self._wanted is not None:
             self._counts[relation_id] = self._wanted(relation)
@@ -351,7 +351,7 @@ def _marks(data: bytes, position: int, allowed: bytes) -> None:
 
 
 def _name(data: bytes, position: int) -> tuple[str, int]:
-    end = data.find(b"\0", position, position + MOST_NAME + 1)
+    end = data.find(b"\0", position, position + MAX_NAME_LENGTH + 1)
     if end < 0:
         raise MalformedMessage(Sentence("a message of kind %(data)s with a name that does not end", data=chr(data[0])))
     return data[position:end].decode(), end + 1
@@ -359,12 +359,12 @@ def _name(data: bytes, position: int) -> tuple[str, int]:
 
 def _column_count(data: bytes, position: int) -> int:
     count: int = _U16.unpack_from(data, position)[0]
-    if count > MOST_COLUMNS:
+    if count > MAX_COLUMNS:
         raise MalformedMessage(Sentence("a row of %(count)s columns", count=count))
     return count
 
 
-def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMNS) -> tuple[Row, int]:
+def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS) -> tuple[Row, int]:
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
@@ -378,7 +378,7 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MOST_COLUMN
         if kind == 0x74:  # t: text
             start = position + 5
             position = start + int.from_bytes(data[position + 1 : start])
-            if position > total or position - start > MOST_VALUE:
+            if position > total or position - start > MAX_VALUE:
                 raise MalformedMessage(Sentence("a value of %(table)s that ends behind its message",
                                                 table=relation.table))
             values.append(data[start:position].decode())

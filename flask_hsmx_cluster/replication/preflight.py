@@ -24,7 +24,7 @@ SPARE_BYTES = 256 * 1024 * 1024
 #: Timeout of the port probe, s.
 PORT_TIMEOUT_S = 2.0
 #: Tables that are named in one finding, and tables whose layout is asked for.
-NAMED_MOST, LAYOUTS_MOST = 8, 32
+MAX_NAMES_SHOWN, MAX_LAYOUTS = 8, 32
 _MAX_FINDINGS = 500
 #: PostgreSQL's SSLRequest: answered with one byte, before any login. ``S``: it speaks TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
@@ -150,9 +150,9 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
 
 
 def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
-    """Return the tables that both have and that look different, at most :data:`LAYOUTS_MOST`."""
+    """Return the tables that both have and that look different, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
-    return [name for name in names if _looks_different(own.tables[name][1], peer.tables[name][1])][:LAYOUTS_MOST]
+    return [name for name in names if _looks_different(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
 
 
 def check_layouts(
@@ -181,8 +181,8 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
 def listed(names: Sequence[str] | set[str]) -> str:
     """Return names in words, the first few."""
     ordered = sorted(name.removeprefix("public.") for name in names)
-    more = f" and {len(ordered) - NAMED_MOST} more" if len(ordered) > NAMED_MOST else ""
-    return ", ".join(ordered[:NAMED_MOST]) + more
+    more = f" and {len(ordered) - MAX_NAMES_SHOWN} more" if len(ordered) > MAX_NAMES_SHOWN else ""
+    return ", ".join(ordered[:MAX_NAMES_SHOWN]) + more
 
 
 def layouts_from(data: Any) -> dict[str, Layout]:
@@ -190,7 +190,7 @@ def layouts_from(data: Any) -> dict[str, Layout]:
 
     :raises ValueError: they are malformed.
     """
-    if not isinstance(data, list) or len(data) > LAYOUTS_MOST:
+    if not isinstance(data, list) or len(data) > MAX_LAYOUTS:
         raise ValueError("layouts are malformed")
     return {layout.name: layout for layout in map(Layout.from_dict, data)}
 

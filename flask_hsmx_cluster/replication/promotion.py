@@ -14,9 +14,9 @@ from .scope import Scope
 from .sequences import Sequences
 
 #: Polling interval, s.
-LOOK_EVERY_S = 0.001
+LOOK_INTERVAL_S = 0.001
 #: Timeout for a terminated apply worker or session to exit, s.
-END_MOST_S = 1.0
+MAX_END_S = 1.0
 
 #: A position before every other one.
 NOWHERE = "0/0"
@@ -160,12 +160,12 @@ def rehearse(connection: Connection, sequences: Sequences) -> None:
 
 def _end(connection: Connection, sessions: bytes) -> None:
     """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
-    deadline = time.monotonic() + END_MOST_S
+    deadline = time.monotonic() + MAX_END_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
             raise DatabaseFailure("An apply worker of PostgreSQL does not end.", "See PostgreSQL's log.")
         connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(LOOK_INTERVAL_S)
 
 
 def demote(connection: Connection, patience_s: float) -> bool:
@@ -181,12 +181,12 @@ def demote(connection: Connection, patience_s: float) -> bool:
         orderly = _wait_for_writers(connection, patience_s)
         if commit_mode.name(connection) and not orderly:
             commit_mode.set_name(connection, NOBODY)
-        deadline = time.monotonic() + END_MOST_S
+        deadline = time.monotonic() + MAX_END_S
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
             if time.monotonic() > deadline:
                 raise DatabaseFailure("A session does not end its transaction.", "See PostgreSQL's log.")
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(LOOK_INTERVAL_S)
         commit_mode.set_name(connection, "")
         return orderly
 
@@ -219,7 +219,7 @@ def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
     while dict[str, int](connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
         if time.monotonic() > deadline:
             return False
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(LOOK_INTERVAL_S)
     return True
 
 
@@ -228,5 +228,5 @@ def _wait_for_writers(connection: Connection, patience_s: float) -> bool:
     while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
         if time.monotonic() >= deadline:
             return False
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(LOOK_INTERVAL_S)
     return True

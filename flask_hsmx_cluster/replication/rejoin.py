@@ -29,7 +29,7 @@ from ..sentence import Sentence
 from . import subscriptions, timelines
 from .catalog import Name, SchemaMismatch, SharedTable, shared_tables
 from .connections import (
-    SLOT_PATIENCE_S,
+    SLOT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
     Gateways,
@@ -48,9 +48,9 @@ from .scope import Scope
 Way = Literal["resume", "replace", "compare"]
 
 #: WAL in the slot that is applied transaction by transaction; more is replaced in bulk, bytes.
-MOST_APPLIED: Final = 4 << 20
+MAX_APPLIED: Final = 4 << 20
 #: How long the active gateway's open transactions may keep a rejoin waiting, s.
-PATIENCE_S: Final = 600.0
+TIMEOUT_S: Final = 600.0
 
 _WORKER: Final = b"""
 SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
@@ -109,7 +109,7 @@ class _Branch:
 
 def rejoin(
     gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[RejoinStep], None] = lambda _: None,
-    most_applied: int = MOST_APPLIED, patience_s: float = PATIENCE_S, stalled: Collection[str] = (),
+    most_applied: int = MAX_APPLIED, patience_s: float = TIMEOUT_S, stalled: Collection[str] = (),
 ) -> Rejoined:
     """Join the active gateway again. This gateway has no lease, no synchronous name and no running apply worker.
 
@@ -142,7 +142,7 @@ class _Rejoin:
         self._stalled = stalled
         self._branches = [
             _Branch(
-                name, subscriptions.TAKES[name], subscriptions.slot_of(name, gateways.peer_id),
+                name, subscriptions.PUBLICATIONS_OF[name], subscriptions.slot_of(name, gateways.peer_id),
                 subscriptions.slot_of(name, gateways.own_id), fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
                 self._start(name, fork),
             )
@@ -161,7 +161,7 @@ class _Rejoin:
 
     def run(self) -> Rejoined:
         begun = time.monotonic()
-        subscriptions.forget_half_forgotten(self._own)
+        subscriptions.drop_if_slotless(self._own)
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
         lost_here = [branch for branch in self._branches if subscriptions.lost(self._own, branch.own_slot)
@@ -206,7 +206,7 @@ class _Rejoin:
 
         No slot contains the rows written to them before they were published.
         """
-        unsure = subscriptions.never(self._own, self._peer, tables)
+        unsure = subscriptions.never_followed(self._own, self._peer, tables)
         if unsure:
             self._reasons.append(f"not followed yet when they parted: {', '.join(sorted(name for _, name in unsure))}")
         return unsure
@@ -255,7 +255,7 @@ class _Rejoin:
     def _subscribe(self) -> None:
         """Create disabled subscriptions, whose origins will hold the positions, or update their connection string."""
         if subscriptions.streams(self._own):  # the peer's address, password or certificate may have changed
-            subscriptions.reach_by(self._own, self._gateways.conninfo)
+            subscriptions.set_conninfo(self._own, self._gateways.conninfo)
         else:
             subscriptions.subscribe(
                 self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
@@ -267,7 +267,7 @@ class _Rejoin:
         ours = set(tables) | set(shared_tables(self._own, branch.publications))
         unsure = frozenset[Name]()
         if self._was_passive:  # the tables contain no local writes
-            subscriptions.fetch_anew(self._own, tables.values())
+            subscriptions.mark_recreated(self._own, tables.values())
         else:
             unsure = self._never_followed(tables.values())
         dirty = {(schema, name) for schema, name in self._own.execute(
@@ -299,7 +299,7 @@ class _Rejoin:
                 way = "resume"  # the worker goes on trying, and its alarm reports the cause
         if way == "resume":
             subscriptions.advance_origin(self._own, branch.subscription, self._position(branch))
-        subscriptions.note(self._own, tables.values())
+        subscriptions.record_followed(self._own, tables.values())
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return way
 
@@ -309,7 +309,7 @@ class _Rejoin:
         if not stream.enabled:
             return
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
-        deadline = time.monotonic() + SLOT_PATIENCE_S
+        deadline = time.monotonic() + SLOT_TIMEOUT_S
         while worker := self._own.execute(_WORKER, (branch.subscription,)).fetchone():
             if time.monotonic() > deadline:
                 raise DatabaseFailure("An apply worker of PostgreSQL does not end.", "See PostgreSQL's log.")
@@ -387,7 +387,7 @@ class _Rejoin:
                     replacement.add(name, key, ours=False)
 
     def _wait_for_slot(self, slot: str) -> None:
-        deadline = time.monotonic() + SLOT_PATIENCE_S
+        deadline = time.monotonic() + SLOT_TIMEOUT_S
         while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(

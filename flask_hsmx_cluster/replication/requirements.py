@@ -18,7 +18,7 @@ from .connections import Connection, failures, fetch_one
 from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
 
-LEAST_VERSION = 15
+MIN_VERSION = 15
 PREPARE = "Run `flask cluster database prepare` as root on this gateway."
 #: How long a link address may take to answer, s.
 PROBE_TIMEOUT_S = 1.0
@@ -27,9 +27,9 @@ SERVER_CERTIFICATE, SERVER_KEY = "hsmx_cluster_server.crt", "hsmx_cluster_server
 # PostgreSQL's SSLRequest. The reply is "S" if the server supports TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 #: The findings must fit into one pairing message.
-MOST_FINDINGS = 60
+MAX_FINDINGS = 60
 #: A local socket accepts or refuses immediately.
-_CONNECT_MOST_S: Final = 0.2
+_MAX_CONNECT_S: Final = 0.2
 _LISTEN_ADDRESSES: Final = b"""
 SELECT current_setting('listen_addresses'),
        (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
@@ -185,9 +185,9 @@ def check_server(connection: Connection) -> Iterator[Finding]:
                           Sentence("The database is not PostgreSQL but %(name)s.", name=repr(name[:60])),
                           "Use PostgreSQL.")
             return
-        if connection.info.server_version < LEAST_VERSION * 10000:
+        if connection.info.server_version < MIN_VERSION * 10000:
             yield Finding("database_version", Sentence("The database is %(split)s.", split=" ".join(name.split()[:2])),
-                          Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=LEAST_VERSION))
+                          Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=MIN_VERSION))
             return
         if fetch_one(connection, "SELECT pg_is_in_recovery()"):
             yield Finding("database_standby", "The database is a read-only copy of another one.",
@@ -325,12 +325,12 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
             name: [declared, layouts[name].digest() if name in layouts else ""]
             for name, declared in scope.digests().items()
         }
-        size = table_checks.shared_bytes(connection, table_checks.present(connection, scope))
+        size = table_checks.shared_bytes(connection, table_checks.present_scope(connection, scope))
         free = table_checks.free_bytes(connection)
     findings = check(connection, scope.shared_names(), checked_addresses(listen), scope)
     return {
         **_identity(connection), "tables": tables, "shared_bytes": size, "free_bytes": free,
-        "findings": [finding.as_dict() for finding in blocking_first(findings)[:MOST_FINDINGS]],
+        "findings": [finding.as_dict() for finding in blocking_first(findings)[:MAX_FINDINGS]],
     }  # fmt: skip
 
 
@@ -375,7 +375,7 @@ def _is_unbound(address: str, port: int) -> bool:
 def _refuses(address: str, port: int) -> bool:
     """Return whether a connection is refused. An unbound port may still be forwarded to a container."""
     try:
-        socket.create_connection((address, port), _CONNECT_MOST_S).close()
+        socket.create_connection((address, port), _MAX_CONNECT_S).close()
     except OSError as error:
         return isinstance(error, ConnectionRefusedError)
     return False

@@ -23,7 +23,7 @@ from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, text
 from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
 
 #: Keys that are held in memory before they are written to a temporary table.
-MOST_HELD: Final = 50_000
+MAX_HELD: Final = 50_000
 #: Rows that are fetched at once from the peer.
 FETCH: Final = 10_000
 
@@ -115,7 +115,7 @@ class Replacement:
         before = len(held)
         held.add((ours, key))
         self._count += len(held) - before
-        if self._count >= MOST_HELD:
+        if self._count >= MAX_HELD:
             self._flush()
 
     def add_dirty(self) -> None:

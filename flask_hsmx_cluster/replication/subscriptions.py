@@ -37,9 +37,9 @@ from .sequences import Sequences
 log = logging.getLogger(__name__)
 
 #: The publications of each subscription.
-TAKES = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
+PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
 #: How long dropping one slot may take, s.
-DROP_MOST_S = 5.0
+MAX_DROP_S = 5.0
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
 _SLOT_USABLE = b"""
@@ -255,7 +255,7 @@ def drop_all_slots(connection: Connection) -> None:
 
 
 def _drop_slot(connection: Connection, name: str) -> None:
-    deadline = time.monotonic() + DROP_MOST_S
+    deadline = time.monotonic() + MAX_DROP_S
     while True:
         connection.execute(
             "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = %s AND active", (name,)
@@ -295,7 +295,7 @@ def subscribe(
                 ).format(
                     sql.Identifier(name),
                     sql.Literal(conninfo),
-                    identifiers(TAKES[name]),
+                    identifiers(PUBLICATIONS_OF[name]),
                     sql.Identifier(slot_of(name, own_id)),
                     sql.Literal(enabled),
                     sql.Literal("on" if name == SUBSCRIPTION else "off"),
@@ -318,14 +318,14 @@ def advance_origin(connection: Connection, subscription: str, position: str) -> 
     )
 
 
-def reach_by(connection: Connection, conninfo: str) -> list[str]:
+def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
     """Set the subscriptions' connection string. Return those that changed; their workers reconnect."""
     changed = []
     with failures("The subscription cannot be led over another link"):
         for name, present in connection.execute(
             b"""SELECT subname, subconninfo FROM pg_subscription WHERE subname = ANY(%s)
                 AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
-            (list(TAKES),),
+            (list(PUBLICATIONS_OF),),
             prepare=True,
         ).fetchall():
             if conninfo_to_dict(present) != conninfo_to_dict(conninfo):
@@ -346,7 +346,7 @@ def streams(connection: Connection) -> list[Stream]:
             LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
             WHERE s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
               AND s.subname = ANY(%s)""",
-        (list(TAKES),),
+        (list(PUBLICATIONS_OF),),
         prepare=True,
     ).fetchall()
     return [Stream(name, on, pid, lsn or "0/0", reported or "0/0", *errors)
@@ -372,13 +372,13 @@ def disable(connection: Connection) -> None:
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
 
 
-def forget_half_forgotten(connection: Connection) -> None:
+def drop_if_slotless(connection: Connection) -> None:
     """Drop our subscriptions if one has no slot: before version 0.2 a drop in steps may have been interrupted."""
     if fetch_one(
         connection,
         "SELECT EXISTS (SELECT FROM pg_subscription WHERE subslotname IS NULL AND subname = ANY(%s) "
         "AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()))",
-        list(TAKES),
+        list(PUBLICATIONS_OF),
     ):
         forget_subscriptions(connection)
 
@@ -399,7 +399,7 @@ def forget_subscriptions(connection: Connection) -> None:
 # Followed tables ---------------------------------------------------------------------------------------------------
 
 
-def note(own: Connection, published: Iterable[SharedTable]) -> None:
+def record_followed(own: Connection, published: Iterable[SharedTable]) -> None:
     """Record the oids of tables that are in sync on both gateways, apart from replication lag.
 
     Subscriptions match tables by name, but a migration may recreate a table. Rows written to it before it is published
@@ -417,12 +417,12 @@ def forget_incomplete(own: Connection) -> None:
     own.execute(_FORGET_INCOMPLETE.encode())
 
 
-def fetch_anew(own: Connection, published: Iterable[SharedTable]) -> list[str]:
+def mark_recreated(own: Connection, published: Iterable[SharedTable]) -> list[str]:
     """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
     return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _arrays(published))]
 
 
-def never(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
+def never_followed(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
     """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}

@@ -26,7 +26,7 @@ JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespac
 WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY 3, 4, inhseqno
 """
 #: Maximum number of tables named in a finding.
-NAMED_MOST: Final = 5
+MAX_NAMES_SHOWN: Final = 5
 #: Triggers that also fire in an apply worker, except the cluster's and those of foreign keys.
 _TRIGGERS: Final = b"""
 SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
@@ -67,7 +67,7 @@ def located(connection: Connection, scope: Scope) -> Scope:
     return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
-def present(connection: Connection, declared: Scope) -> Scope:
+def present_scope(connection: Connection, declared: Scope) -> Scope:
     """Return the part of a scope that can be shared now.
 
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
@@ -164,7 +164,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with failures("The shared tables cannot be looked at"):
-        found = tables_of(connection, present(connection, scope))
+        found = tables_of(connection, present_scope(connection, scope))
         relations = {(relation.schema, relation.name): relation.oid for table in found for relation in table.relations}
         places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
         yield from (_missing(connection, *name) for name in tables if places[name] not in relations)
@@ -187,14 +187,18 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield findings for data outside the scope, which only one gateway would have."""
     yield from declared.findings
     with failures("The database's tables cannot be looked at"):
-        known = {(table.schema, table.table) for table in present(connection, declared).tables}
+        known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
         unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
                    if (schema, name) not in known and not isinstance(rule_for(name), Local)]
         if unknown:
-            more = Sentence(" and %(count)s more", count=len(unknown) - NAMED_MOST) if len(unknown) > NAMED_MOST else ""
+            more = (
+                Sentence(" and %(count)s more", count=len(unknown) - MAX_NAMES_SHOWN)
+                if len(unknown) > MAX_NAMES_SHOWN
+                else ""
+            )
             yield Finding("table_unknown",
                           Sentence("No model or declaration names %(unknown)s%(more)s: these are not replicated.",
-                                   unknown=", ".join(unknown[:NAMED_MOST]), more=more),
+                                   unknown=", ".join(unknown[:MAX_NAMES_SHOWN]), more=more),
                           "Give HSMXCluster your models (metadata=Base.metadata), or declare each: scope={'name': "
                           "'shared'} or 'local'. A materialized view is local: refresh it on both gateways.",
                           blocking=not declared.tables)
@@ -208,7 +212,7 @@ def _missing(connection: Connection, schema: str, name: str) -> Finding:
     remedy = "Run the firmware's migration on this gateway (for example: flask db upgrade)."
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
         text = Sentence("%(missing)s One of that name is in the schema %(schemas)s.",
-                        missing=text, schemas=" and ".join(others[:NAMED_MOST]))
+                        missing=text, schemas=" and ".join(others[:MAX_NAMES_SHOWN]))
         remedy = Sentence("State the schema in its model, or for its owner: ALTER ROLE ... SET search_path. Or: "
                           "%(remedy)s", remedy=remedy)
     return Finding("table_missing", text, remedy)

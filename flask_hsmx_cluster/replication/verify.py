@@ -29,12 +29,12 @@ from .task import BackgroundTask
 #: Rows of one chunk.
 CHUNK: Final = 10_000
 #: The comparison of a table stops after this many differing keys.
-MOST_KEYS: Final = 1000
+MAX_KEYS: Final = 1000
 #: Readings of a row that is being written, and the pause before each, s.
 ROUNDS: Final = 8
 PAUSE_S: Final = 0.05
 #: How long the passive gateway gets to apply what the active one has written, s.
-APPLY_MOST_S: Final = 10.0
+MAX_APPLY_S: Final = 10.0
 #: Bytes of the log that the passive gateway lacks up to a position; None if nothing is kept for it yet.
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
@@ -88,7 +88,7 @@ class TableResult:
 
     :param rows: rows of the active gateway that were compared.
     :param key_columns: () for a table without key, of which only the whole is compared.
-    :param differing: keys of rows that only one of them has, or that differ; at most :data:`MOST_KEYS`.
+    :param differing: keys of rows that only one of them has, or that differ; at most :data:`MAX_KEYS`.
     :param incomplete: there are more of them; the rest of the table was not compared.
     :param unsettled: rows that were written whenever they were read.
     """
@@ -131,7 +131,9 @@ def verify(
     """
     begun = time.monotonic()
     subscriptions = replication_subscriptions.subscriptions(scope)
-    publications = [name for subscription in subscriptions for name in replication_subscriptions.TAKES[subscription]]
+    publications = [
+        name for subscription in subscriptions for name in replication_subscriptions.PUBLICATIONS_OF[subscription]
+    ]
     slots = tuple(replication_subscriptions.slot_of(subscription, passive_id) for subscription in subscriptions)
     with failures("The data cannot be compared"), ThreadPoolExecutor(1) as executor:
         tables = list(shared_tables(active, publications, scope).values())
@@ -215,13 +217,13 @@ class _Comparison:
         for number in range(ROUNDS):
             if not open_keys:
                 return
-            if len(open_keys) > MOST_KEYS:
-                open_keys = set(sorted(open_keys)[: MOST_KEYS + 1])
+            if len(open_keys) > MAX_KEYS:
+                open_keys = set(sorted(open_keys)[: MAX_KEYS + 1])
             time.sleep(PAUSE_S if number else 0)
             open_keys = self._settle(open_keys)
-            if len(self._differing) > MOST_KEYS:
+            if len(self._differing) > MAX_KEYS:
                 self._incomplete = True
-                del self._differing[MOST_KEYS:]
+                del self._differing[MAX_KEYS:]
                 return
         self._unsettled += len(open_keys)
 
@@ -244,7 +246,7 @@ class _Comparison:
 
     def _wait_for_apply(self) -> None:
         position = fetch_one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
-        deadline = time.monotonic() + APPLY_MOST_S
+        deadline = time.monotonic() + MAX_APPLY_S
         while (lacking := fetch_one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
             if time.monotonic() > deadline:
                 much = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking) or "its first copy"

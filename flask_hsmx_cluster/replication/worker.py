@@ -13,7 +13,7 @@ from typing import Any
 
 from ..errors import ClusterError, Finding, RequestRefused
 from ..sentence import Sentence
-from ..worker import AgentSocket, lines_to_agent
+from ..worker import AgentSocket, sockets_to_agent
 from . import (
     access,
     checks,
@@ -28,8 +28,8 @@ from . import (
 )
 from .checks import Checking
 from .commit_mode import FollowerMonitor, Pace
-from .config import PeerDatabase, ReplicatorConfig, setup_from
-from .connections import PROMPT, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
+from .config import PeerDatabase, ReplicatorConfig, config_from
+from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
 from .follow import Following, Other
 from .names import FOLLOWING, SCHEMA, SUBSCRIPTION
 from .prepare import bring_up_to_date, renew_secrets
@@ -43,10 +43,10 @@ from .subscriptions import ApplyStalls, Launcher
 from .verify import Verifying
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
-DEMOTE_PATIENCE_S = 0.0
+DEMOTE_TIMEOUT_S = 0.0
 log = logging.getLogger(__name__)
 #: Interval between reports on the follower, s.
-WATCH_EVERY_S = 0.2
+WATCH_INTERVAL_S = 0.2
 #: Older requests are refused: the database was stalled, and the agent has moved on, s.
 STALE_S = 2.0
 #: Verbs that are never too old.
@@ -75,7 +75,7 @@ class Replicator:
         self.verifying = Verifying()
         self._pace = Pace(
             self._open,
-            lambda: connect(self._peer_here, "hsmx_cluster pace", **PROMPT),
+            lambda: connect(self._peer_here, "hsmx_cluster pace", **FAST_KEEPALIVES),
             lambda: [
                 subscriptions.slot_of(name, self.setup.node_id)
                 for name in subscriptions.subscriptions(self.setup.scope)
@@ -112,9 +112,9 @@ class Replicator:
         bring_up_to_date(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
         self._declared = setup.scope
-        setup = self._setup = replace(setup, scope=table_checks.present(connection, setup.scope))
+        setup = self._setup = replace(setup, scope=table_checks.present_scope(connection, setup.scope))
         if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
-            promotion.demote(connection, DEMOTE_PATIENCE_S)
+            promotion.demote(connection, DEMOTE_TIMEOUT_S)
         subscriptions.publish(connection, setup.scope)
         access.grant_apply(connection)  # of tables and partitions that were made meanwhile, too
         for statement in mirror_trigger_sql(setup.scope):
@@ -153,7 +153,7 @@ class Replicator:
         if peer is None or not self._peer_dsn or set(addresses) != set(peer.addresses) or self.following.under_way():
             return {"changed": []}
         self._reach_by(peer, addresses)
-        if changed := subscriptions.reach_by(self.connection(), self._peer_dsn):
+        if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
             self._pace.keep(anew=True)
         return {"changed": changed}
 
@@ -169,7 +169,7 @@ class Replicator:
         """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
         with connect(dsn) as connection:
             if schema.node_id(connection) == node_id:
-                promotion.demote(connection, DEMOTE_PATIENCE_S)
+                promotion.demote(connection, DEMOTE_TIMEOUT_S)
                 subscriptions.disable(connection)
         return {}
 
@@ -341,7 +341,7 @@ class Replicator:
         if self._given_up:
             commit_mode.set_name(self.connection(), "")
         else:
-            promotion.demote(self.connection(), DEMOTE_PATIENCE_S)
+            promotion.demote(self.connection(), DEMOTE_TIMEOUT_S)
         return {}
 
     def set_synchronous(self, on: bool) -> dict[str, Any]:
@@ -476,7 +476,7 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
     )  # fmt: skip
     return {
         **{method.__name__: method for method in same_name},
-        "configure": lambda setup, keep_lease: replicator.configure(setup_from(setup), keep_lease),
+        "configure": lambda setup, keep_lease: replicator.configure(config_from(setup), keep_lease),
         "yield": replicator.yield_data,
         "quarantine": replicator.quarantine.page,
         "quarantine_row": replicator.quarantine.row,
@@ -540,7 +540,7 @@ class ReplicationWorker:
     def _watch(self) -> None:
         """Report the follower's state while this gateway is active."""
         while self._watching.wait():
-            time.sleep(WATCH_EVERY_S)
+            time.sleep(WATCH_INTERVAL_S)
             try:
                 found = self._replicator.watch.look()
             except Exception as error:
@@ -555,4 +555,4 @@ def main() -> None:
     # The host may set these for connections of its own, PGHOSTADDR or PGSERVICE for example.
     for name in [name for name in os.environ if name.startswith("PG")]:
         del os.environ[name]
-    ReplicationWorker(*lines_to_agent()).run()
+    ReplicationWorker(*sockets_to_agent()).run()

@@ -21,11 +21,11 @@ STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
 #: Limits: name length, arguments of a command, argument length, declarations of each kind.
-NAME_MOST, PARTS_MOST, PART_MOST, STATED_MOST = 40, 100, 1000, 64
+MAX_NAME, MAX_PARTS, MAX_PART, MAX_STATED = 40, 100, 1000, 64
 #: A time limit is within these bounds, s.
-LIMIT_LEAST_S, LIMIT_MOST_S = 0.1, 60.0
+MIN_LIMIT_S, MAX_LIMIT_S = 0.1, 60.0
 #: Most time between two health checks, s.
-EVERY_MOST_S = 3600.0
+MAX_INTERVAL_S = 3600.0
 #: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.
 _GUEST_KINDS = {
     "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "State a path, for example /welcome or :8080/welcome."),
@@ -142,7 +142,7 @@ class Check:
     def __post_init__(self) -> None:
         _name(self)
         _limit(self)
-        _limit(self, "every_s", LIMIT_LEAST_S, EVERY_MOST_S)
+        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
         _command(self, "command")
         if type(self.moves_role) is not bool:
             raise _refuse(self, "moves_role must be True or False", "Correct it.")
@@ -181,7 +181,7 @@ class GuestCheck:
         _name(self)
         _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
         _limit(self)
-        _limit(self, "every_s", LIMIT_LEAST_S, EVERY_MOST_S)
+        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
         if type(self.moves_role) is not bool or type(self.ipv6) is not bool:
             raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
@@ -226,8 +226,8 @@ class ServicesConfig:
             ("Hook", [f"{hook.name} ({hook.step})" for hook in self.hooks]),
             ("Check", [check.name for check in self.checks] + [check.name for check in self.guest_checks]),
         ):
-            if len(names) > STATED_MOST:
-                raise ConfigError(f"More than {STATED_MOST} of the kind {what} are stated.", "State fewer.")
+            if len(names) > MAX_STATED:
+                raise ConfigError(f"More than {MAX_STATED} of the kind {what} are stated.", "State fewer.")
             for name in sorted(name for name in set(names) if names.count(name) > 1):
                 raise ConfigError(f"{what} {name} is stated twice.", "Give each its own name.")
 
@@ -313,8 +313,8 @@ def _refuse(entry: Any, problem: str, remedy: str) -> ConfigError:
 
 
 def _name(entry: Any) -> None:
-    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= NAME_MOST or not entry.name.isprintable():
-        raise _refuse(entry, f"its name must be printable and have 1 to {NAME_MOST} characters", "Choose another one.")
+    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME or not entry.name.isprintable():
+        raise _refuse(entry, f"its name must be printable and have 1 to {MAX_NAME} characters", "Choose another one.")
 
 
 def _one_of(entry: Any, field: str, allowed: Iterable[str]) -> None:
@@ -322,7 +322,7 @@ def _one_of(entry: Any, field: str, allowed: Iterable[str]) -> None:
         raise _refuse(entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
 
 
-def _limit(entry: Any, field: str = "limit_s", least: float = LIMIT_LEAST_S, most: float = LIMIT_MOST_S) -> None:
+def _limit(entry: Any, field: str = "limit_s", least: float = MIN_LIMIT_S, most: float = MAX_LIMIT_S) -> None:
     limit = getattr(entry, field)
     if type(limit) not in (int, float) or not least <= limit <= most:
         raise _refuse(entry, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
@@ -337,10 +337,10 @@ def _encodable(text: str) -> bool:
 
 def _command(entry: Any, field: str) -> None:
     argv = getattr(entry, field)
-    if not isinstance(argv, tuple) or len(argv) > PARTS_MOST:
+    if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
         raise _refuse(entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
     for part in argv:
-        if not isinstance(part, str) or len(part) > PART_MOST or "\0" in part or not _encodable(part):
+        if not isinstance(part, str) or len(part) > MAX_PART or "\0" in part or not _encodable(part):
             raise _refuse(
                 entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell."
             )

@@ -46,9 +46,9 @@ log = logging.getLogger(__name__)
 #: How long a command to conntrackd may take, and a commit, s.
 _COMMAND_S, _COMMIT_S = 5.0, 30.0
 #: A commit holds packets back at most so long, and services wait for it at most so long, s.
-_HELD_MOST_S, _COMMIT_WAITED_S = 2.0, 0.5
+_MAX_HELD_S, _COMMIT_WAITED_S = 2.0, 0.5
 #: How often conntrackd is asked how many connections it has and what it has received, s.
-_LOOK_EVERY_S = 5.0
+_LOOK_INTERVAL_S = 5.0
 #: How long conntrackd may take to start, s.
 _READY_S = 10.0
 #: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
@@ -202,7 +202,7 @@ class ConnectionTracking:
         elif self._resync_due and not self._under_way():
             self._resync()
         elif now_s >= self._next_look_s:
-            self._next_look_s = now_s + _LOOK_EVERY_S
+            self._next_look_s = now_s + _LOOK_INTERVAL_S
             self._look()
             if not self._under_way() and (port := self._reception.better_port()):
                 self._change_link(port, now_s)
@@ -328,7 +328,7 @@ class ConnectionTracking:
 
     def _take(self) -> None:
         """Commit, and let packets pass when that is done."""
-        limit = threading.Timer(_HELD_MOST_S, self._let_pass)
+        limit = threading.Timer(_MAX_HELD_S, self._let_pass)
         limit.start()
         began = time.monotonic()
         try:

@@ -20,7 +20,7 @@ from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
 from .participant_config import CABLES
 
-LOOK_EVERY_S = 5.0
+LOOK_INTERVAL_S = 5.0
 #: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
 ALARM_AFTER_S = 15.0
 #: The other gateway's report outlasts one lost request, s.
@@ -85,16 +85,16 @@ class ConntrackMonitor(Manager):
     :param shown: returns what a participant showed last.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
-        self._cluster, self._exchange, self._shown = cluster, exchange, shown
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
+        self._cluster, self._rpc, self._shown = cluster, rpc, shown
         self._there = ConntrackReport()
         self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
         self.registry = AlarmRegistry(cluster.store.record)
-        exchange.handle("conntrack_report", self._on_report)
+        rpc.handle("conntrack_report", self._on_report)
 
     def periodic_jobs(self) -> Periodic:
-        return {"services: conntrackd": (LOOK_EVERY_S, self.look)} if self._cluster.config.conntrack else {}
+        return {"services: conntrackd": (LOOK_INTERVAL_S, self.look)} if self._cluster.config.conntrack else {}
 
     def look(self) -> str:
         """Bring the alarms up to date."""
@@ -108,7 +108,7 @@ class ConntrackMonitor(Manager):
         here = self._report()
         if not here.runs or here == self._there == ConntrackReport():  # a stopped conntrackd has its own alarm
             return None
-        peer = self._cluster.hot.snapshot()["peer"]
+        peer = self._cluster.heartbeat.snapshot()["peer"]
         if peer is None or not self._living_links():  # so has a gateway that is away
             return None
         return fault(self._cluster.config.node_name, here, peer["name"], self._ask(here))
@@ -124,13 +124,13 @@ class ConntrackMonitor(Manager):
 
     def _living_links(self) -> dict[str, str]:
         """Return the port of each link that brings heartbeats."""
-        paths = self._cluster.hot.snapshot()["paths"]
+        paths = self._cluster.heartbeat.snapshot()["paths"]
         return {path["kind"]: path["port"] for path in paths if path["kind"] in CABLES and path["state"] == "up"}
 
     def _ask(self, here: ConntrackReport) -> ConntrackReport | None:
         if boot_time_s() - self._refused_at > REFUSED_S:
             try:
-                self._take(self._exchange.ask("conntrack_report", timeout_s=2.0, **asdict(here)))
+                self._take(self._rpc.ask("conntrack_report", timeout_s=2.0, **asdict(here)))
             except ClusterError as error:
                 if isinstance(error, RequestRefused):
                     self._refused_at = boot_time_s()

@@ -20,9 +20,9 @@ from .config import GuestCheck
 from .participant_config import checks_that_move, stated_by
 
 #: Findings are judged this often while something fails, and while all is well, s.
-LOOK_EVERY_S, IDLE_EVERY_S = 1.0, 5.0
+LOOK_INTERVAL_S, IDLE_INTERVAL_S = 1.0, 5.0
 #: The passive gateway is asked this often while all is well, s; else at each look.
-ASK_EVERY_S = 10.0
+ASK_INTERVAL_S = 10.0
 ASK_TIMEOUT_S = 2.0
 #: A finding takes this long from one gateway's probe to the other one's judgement, s.
 LAG_S = 3.0
@@ -76,31 +76,31 @@ class GuestMonitor:
     :param shown: returns this gateway's findings.
     """
 
-    def __init__(self, cluster: Cluster, exchange: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
-        self._cluster, self._exchange, self._shown = cluster, exchange, shown
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[], list[dict[str, Any]]]) -> None:
+        self._cluster, self._rpc, self._shown = cluster, rpc, shown
         self._checks = {check.name: check for check in stated_by(cluster).guest_checks}
         self._numbers = checks_that_move(cluster)
         self._theirs: Rows = {}
-        self._ask_at = boot_time_s() + ASK_EVERY_S  # the peer saw the services down while this agent restarted
+        self._ask_at = boot_time_s() + ASK_INTERVAL_S  # the peer saw the services down while this agent restarted
         self._worth_since: dict[str, float] = {}  #: since when a failover promises to fix a check
         self._moving: set[str] = set()
         self._reported: set[str] = set()  #: checks ever reported to the decision core
         self._failed: dict[str, float] = {}  #: checks that failed here while active, and when guests last suffered
         self._standby_bad: set[str] = set()
-        exchange.handle("guest_checks", lambda _sender, request: self._answer(request.get("failing") is True))
+        rpc.handle("guest_checks", lambda _sender, request: self._answer(request.get("failing") is True))
 
     def every_s(self) -> float:
         """Return the time until the next look."""
         troubled = self._failed or any(row["served"]["problem"] for row in self._shown())
-        return LOOK_EVERY_S if troubled else IDLE_EVERY_S
+        return LOOK_INTERVAL_S if troubled else IDLE_INTERVAL_S
 
     def look(self) -> str:
         """Compare both gateways' findings, and tell the decision core what is worth a fail-over."""
         now, mine = boot_time_s(), self._rows(active=True)
         if not mine:
-            self._theirs, self._ask_at = {}, now + ASK_EVERY_S
+            self._theirs, self._ask_at = {}, now + ASK_INTERVAL_S
         elif (failing := bool(faults(mine, self._theirs))) or now >= self._ask_at:
-            self._theirs, self._ask_at = self._ask(failing), now + ASK_EVERY_S
+            self._theirs, self._ask_at = self._ask(failing), now + ASK_INTERVAL_S
         found = faults(mine, self._theirs)
         self._remember(mine, found, now)
         self._worth_since = {name: self._worth_since.get(name, now) for name in found
@@ -108,7 +108,9 @@ class GuestMonitor:
         self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
         self._reported |= self._moving
         for name in self._reported:
-            self._cluster.hot.report_health(Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving)
+            self._cluster.heartbeat.report_health(
+                Cause(CauseKind.SERVICE, self._numbers.index(name)), name in self._moving
+            )
         return f"{len(found)} of {len(self._checks)} fail"
 
     def status(self) -> list[dict[str, Any]]:
@@ -155,11 +157,11 @@ class GuestMonitor:
         self._failed = kept | {name: now for name, fault in found.items() if not fault["upstream"]}
 
     def _ask(self, failing: bool) -> Rows:
-        peer = self._cluster.hot.snapshot()["peer"]
+        peer = self._cluster.heartbeat.snapshot()["peer"]
         if not peer or peer["role"] != "passive":
             return {}
         try:
-            return dict(self._exchange.ask("guest_checks", timeout_s=ASK_TIMEOUT_S, failing=failing)["checks"])
+            return dict(self._rpc.ask("guest_checks", timeout_s=ASK_TIMEOUT_S, failing=failing)["checks"])
         except ClusterError:  # an older version does not know the question
             return {}
 

@@ -18,7 +18,7 @@ from .hooks import AppNotLoaded, Runner
 from .subprocesses import Program
 
 #: Polling period for due checks, s.
-LOOK_EVERY_S = 0.2
+LOOK_INTERVAL_S = 0.2
 
 
 @dataclass
@@ -90,7 +90,7 @@ class Checks:
                         with contextlib.suppress(AppNotLoaded):  # nothing new is known
                             self._found[check.name] = self._carry_out(check)
                     self._due[check.name] = boot_time_s() + check.every_s
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(LOOK_INTERVAL_S)
 
     def _carry_out(self, check: Check) -> _Found:
         """Run a check.

@@ -24,11 +24,11 @@ from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
 #: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
-AGAIN_S, AGAIN_MOST_S = 5.0, 160.0
+AGAIN_S, MAX_AGAIN_S = 5.0, 160.0
 #: The runner ends a call at its limit. Its reply may take this much longer, s.
 ANSWER_S = 0.2
 #: An app that is not loaded after this time is an alarm, s.
-LOAD_MOST_S = 60.0
+MAX_LOAD_S = 60.0
 _UNREADABLE = Trouble(log, "What the process with the app says can be read again", logging.WARNING)
 _SEE = "See what `flask cluster hooks` said in the agent's log."
 #: A failure is shown until the hook has worked again, or for this long, s.
@@ -100,7 +100,7 @@ class Runner:
 
     def _start(self) -> None:
         self._started_at = boot_time_s()
-        self._again_s = min(max(AGAIN_S, 2 * self._again_s), AGAIN_MOST_S)
+        self._again_s = min(max(AGAIN_S, 2 * self._again_s), MAX_AGAIN_S)
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
             program = Program(
@@ -159,7 +159,7 @@ class Runner:
 
     def alarms(self) -> list[Alarm]:
         """Return the alarm if the app cannot be loaded."""
-        if not self.needed or self.ready or boot_time_s() - self._gone_at < LOAD_MOST_S:
+        if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
             return []
         text = "The app is not loaded: its hooks and checks are not called"
         return [Alarm("hooks_app", "critical", text, Sentence("%(see)s It is tried again.", see=_SEE))]

@@ -16,9 +16,9 @@ from .subprocesses import CommandFailed, Program, end, end_left_behind
 
 log = logging.getLogger(__name__)
 #: Period of a service's status command, s.
-STATUS_EVERY_S = 3.0
+STATUS_INTERVAL_S = 3.0
 #: Restart back-off of a service that has died, s: first and longest wait. It doubles.
-AGAIN_AFTER_S, AGAIN_MOST_S = 1.0, 60.0
+AGAIN_AFTER_S, MAX_AGAIN_S = 1.0, 60.0
 #: Uptime after which earlier failures are forgotten, s.
 STEADY_S = 30.0
 #: A program in the foreground is given this long to end in a hand-over, and when the agent is silent, s.
@@ -62,7 +62,7 @@ class Managed:
         """Record a failure, and schedule a retry with back-off."""
         self.problem = error
         now_s = boot_time_s() if now_s is None else now_s
-        self.again_at = now_s + min(AGAIN_AFTER_S * 2**self.failures, AGAIN_MOST_S)
+        self.again_at = now_s + min(AGAIN_AFTER_S * 2**self.failures, MAX_AGAIN_S)
         self.failures = min(self.failures + 1, 10)
 
     def look(self, now: float) -> None:
@@ -78,7 +78,7 @@ class Managed:
                 why = Sentence("it has ended with status %(code)s.", code=code)
                 self.failed(CommandFailed(why, "See the agent's log for what it said."), now)
             self.turned(self.program is not None)
-        elif now - self.asked_at >= STATUS_EVERY_S:
+        elif now - self.asked_at >= STATUS_INTERVAL_S:
             self.asked_at = now
             ran = self.runs
             self.turned(Program(self.commands()[2], self.mark).wait(self.service.limit_s) == 0)

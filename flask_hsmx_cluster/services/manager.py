@@ -28,13 +28,13 @@ from .participant_config import (
     stated_by,
 )
 
-SET_UP_EVERY_S = 2.0
-LOOK_EVERY_S = 1.0
+SET_UP_INTERVAL_S = 2.0
+LOOK_INTERVAL_S = 1.0
 #: Replaces both periods if nothing follows the role, s. Waking up costs more than the work.
-IDLE_EVERY_S = 5.0
+IDLE_INTERVAL_S = 5.0
 LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
-SILENT_MOST_S = 90.0
+MAX_SILENT_S = 90.0
 SET_UP_TIMEOUT_S = 10.0
 
 
@@ -44,7 +44,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     NOT_READY = logging.INFO, "Services and hooks are not ready yet"
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, worker: ServicesProcess, client: ServicesClient,
+        self, cluster: Cluster, rpc: PeerRPC, worker: ServicesProcess, client: ServicesClient,
         started: Callable[[], None] = lambda: None,
     ) -> None:  # fmt: skip
         super().__init__(worker, started)
@@ -54,12 +54,12 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self.registry = AlarmRegistry(cluster.store.record)
         self._guests: GuestMonitor | None = None
         if stated_by(self._cluster).guest_checks:
-            self._guests = GuestMonitor(self._cluster, exchange, lambda: self.shown("guest_checks").get("checks", []))
+            self._guests = GuestMonitor(self._cluster, rpc, lambda: self.shown("guest_checks").get("checks", []))
 
     def periodic_jobs(self) -> Periodic:
         return {
-            "services: set-up": (lambda: self._period_s(SET_UP_EVERY_S), self.set_up),
-            "services: look": (lambda: self._period_s(LOOK_EVERY_S), self.look),
+            "services: set-up": (lambda: self._period_s(SET_UP_INTERVAL_S), self.set_up),
+            "services: look": (lambda: self._period_s(LOOK_INTERVAL_S), self.look),
             **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
         }
 
@@ -68,7 +68,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._client.follow
 
     def _period_s(self, period_s: float) -> float:
-        return period_s if self.needed() else IDLE_EVERY_S
+        return period_s if self.needed() else IDLE_INTERVAL_S
 
     def _first_set_up(self) -> None:
         self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)
@@ -127,7 +127,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._answered_at = boot_time_s()
         except ClusterError as error:
             self._problem = error
-            if boot_time_s() - self._answered_at > SILENT_MOST_S:
+            if boot_time_s() - self._answered_at > MAX_SILENT_S:
                 with self._lock:
                     self._worker.stop()  # the next set-up starts it
             raise
@@ -141,7 +141,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         found = {check["name"]: check["state"] for check in self.shown("checks").get("checks", ())}
         for number, name in enumerate(self._client.checks):
             if name in found:
-                self._cluster.hot.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
+                self._cluster.heartbeat.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
 
     def command(self, participant: str, **wish: Any) -> None:
         """Pass an operator's command to a participant.

@@ -18,12 +18,12 @@ from .participant import Commanded, Exclusive, Participant, Stage
 log = logging.getLogger(__name__)
 #: Time limits of a ``before_*`` stage, s: for all participants together, and for one. A hanging hook must not leave
 #: services running on both gateways.
-BEFORE_MOST_S, ALONE_MOST_S = 1.0, 0.5
+MAX_BEFORE_S, MAX_ALONE_S = 1.0, 0.5
 #: One participant is waited for this long in the other stages before the next one goes on, s.
-AFTER_MOST_S = 60.0
-TICK_EVERY_S = 0.5
+MAX_AFTER_S = 60.0
+TICK_INTERVAL_S = 0.5
 #: How long stopping everything at once may take, s.
-STOP_MOST_S = 0.4
+MAX_STOP_S = 0.4
 
 #: Called with participant, step and error.
 Failed = Callable[[str, str, ClusterError], None]
@@ -89,7 +89,7 @@ class Orchestrator:
         refused = []
         for lane, setup, future in begun:
             try:
-                future.result(AFTER_MOST_S)
+                future.result(MAX_AFTER_S)
                 lane.setup = setup
             except Exception as error:
                 if not isinstance(error, ClusterError):
@@ -113,7 +113,7 @@ class Orchestrator:
             stopping = [threading.Thread(target=self._stop, args=(lane,), daemon=True) for lane in self._lanes]
             for thread in stopping:
                 thread.start()
-            deadline = boot_time_s() + STOP_MOST_S
+            deadline = boot_time_s() + MAX_STOP_S
             for thread in stopping:
                 thread.join(max(0.0, deadline - boot_time_s()))
             return True
@@ -144,7 +144,7 @@ class Orchestrator:
     def _run(self) -> None:
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._wanted != self._at, TICK_EVERY_S)
+                self._changed.wait_for(lambda: self._wanted != self._at, TICK_INTERVAL_S)
                 before, self._at = self._at, self._wanted
                 stage, turn = self._wanted
             if (stage, turn) != before:
@@ -160,17 +160,17 @@ class Orchestrator:
     def _go(self, before: tuple[Stage, int] | None, stage: Stage, turn: int) -> None:
         match stage:
             case Stage.BEFORE_ACTIVE:
-                self._lead(stage, BEFORE_MOST_S)
+                self._lead(stage, MAX_BEFORE_S)
             case Stage.ACTIVE:
                 if before is None or before[0] is not Stage.BEFORE_ACTIVE:
-                    self._lead(Stage.BEFORE_ACTIVE, BEFORE_MOST_S)
-                self._lead(stage, AFTER_MOST_S)
+                    self._lead(Stage.BEFORE_ACTIVE, MAX_BEFORE_S)
+                self._lead(stage, MAX_AFTER_S)
             case Stage.BEFORE_PASSIVE:
                 self._free_lanes()
-                self._lead(stage, BEFORE_MOST_S)
+                self._lead(stage, MAX_BEFORE_S)
             case Stage.PASSIVE:
                 self._free_lanes()
-                self._lead(stage, AFTER_MOST_S)
+                self._lead(stage, MAX_AFTER_S)
         if self._wanted == self._at == (stage, turn):
             self._reached(stage, turn)
 
@@ -180,7 +180,7 @@ class Orchestrator:
         ``after_passive`` runs in parallel: a hanging hook must not keep a service running.
         """
         together = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
-        alone_s = ALONE_MOST_S if together else limit_s
+        alone_s = MAX_ALONE_S if together else limit_s
         deadline = boot_time_s() + (limit_s if together else float("inf"))
         lanes = self._lanes if stage.upwards else self._downwards()
         begun = {lane: self._begin(lane, stage, stage.value) for lane in lanes if stage is Stage.PASSIVE}
@@ -214,7 +214,7 @@ class Orchestrator:
         while True:
             left_s = max(0.0, deadline - boot_time_s())
             with self._changed:
-                if self._changed.wait_for(over, left_s if ticking is None else min(left_s, TICK_EVERY_S)):
+                if self._changed.wait_for(over, left_s if ticking is None else min(left_s, TICK_INTERVAL_S)):
                     return True
             if boot_time_s() >= deadline:
                 return False

@@ -27,7 +27,7 @@ TABLE = "hsmx_passive_internet"
 #: Any other default route takes precedence. The protocol identifies ours (``ip route show proto 73``).
 METRIC, PROTOCOL = "20000", "73"
 #: Periods, s: restoring route and rules; probing the target; probing it after a failure.
-_RECONCILE_EVERY_S, _LOOK_EVERY_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
+_RECONCILE_INTERVAL_S, _LOOK_INTERVAL_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
 #: Timeout of the probe, s.
 _ANSWER_S = 5.0
 
@@ -145,10 +145,12 @@ class PassiveInternet:
         if self._setup is None or self._active is None:
             return
         if now_s >= self._next_reconcile_s:
-            self._next_reconcile_s = now_s + _RECONCILE_EVERY_S
+            self._next_reconcile_s = now_s + _RECONCILE_INTERVAL_S
             self._reconcile()
         if not self._active and now_s >= self._next_look_s and (self._looking is None or not self._looking.is_alive()):
-            self._next_look_s = now_s + (_LOOK_AGAIN_S if self._seen.get("state") == "unreachable" else _LOOK_EVERY_S)
+            self._next_look_s = now_s + (
+                _LOOK_AGAIN_S if self._seen.get("state") == "unreachable" else _LOOK_INTERVAL_S
+            )
             # On its own thread: name resolution and the probe must not delay a role change.
             self._looking = threading.Thread(target=self._look, args=(self._setup,), name="outside", daemon=True)
             self._looking.start()

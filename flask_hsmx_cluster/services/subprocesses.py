@@ -22,9 +22,9 @@ from ..sentence import Sentence
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
 #: Characters of a program's last line that are shown.
-SAID_MOST = 200
+MAX_SAID = 200
 #: Bytes that a program may print while its output is kept; it cannot write more than that.
-OUTPUT_MOST = 1024 * 1024
+MAX_OUTPUT = 1024 * 1024
 #: Options of setpriv. A threaded process cannot safely run Python between fork and exec.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
@@ -105,9 +105,9 @@ class Program:
         if output is not None:
             with output:
                 output.seek(0)
-                text = output.read(OUTPUT_MOST).rstrip(b"\0")[-4 * SAID_MOST :].decode(errors="replace").strip()
+                text = output.read(MAX_OUTPUT).rstrip(b"\0")[-4 * MAX_SAID :].decode(errors="replace").strip()
             line = text.splitlines()[-1] if text else ""
-            self._said = "".join(filter(str.isprintable, line))[-SAID_MOST:].rstrip(".")
+            self._said = "".join(filter(str.isprintable, line))[-MAX_SAID:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to it and all in its session, while it runs itself."""
@@ -118,7 +118,7 @@ class Program:
 
 def _bounded_file() -> FileIO:
     """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
-    return FileIO(file_io.create("output", size=OUTPUT_MOST), "r+")
+    return FileIO(file_io.memory_file("output", size=MAX_OUTPUT), "r+")
 
 
 def end(programs: Sequence[Program], limit_s: float) -> None:

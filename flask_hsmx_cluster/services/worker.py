@@ -19,7 +19,7 @@ from typing import Any
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
-from ..worker import AgentSocket, lines_to_agent
+from ..worker import AgentSocket, sockets_to_agent
 from .orchestrator import Orchestrator
 from .participant import Stage, Transition
 from .registry import participants
@@ -30,7 +30,7 @@ BOUND_S = 1.5
 #: Time for running steps when a passive agent stops, s; less than the agent waits.
 SETTLE_S = 1.0
 #: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
-SAY_EVERY_S = 600.0
+SAY_INTERVAL_S = 600.0
 
 
 class ServicesWorker:
@@ -116,7 +116,7 @@ class ServicesWorker:
     def _failed(self, name: str, step: str, error: ClusterError) -> None:
         said, at = self._said.get(name, ("", float("-inf")))
         now = boot_time_s()
-        if step == "tick" and (said == error.message or now - at < SAY_EVERY_S):
+        if step == "tick" and (said == error.message or now - at < SAY_INTERVAL_S):
             return  # again, perhaps in other words
         self._said[name] = error.message, now
         self._tell(event="failed", participant=name, step=step, error=error.as_dict())
@@ -130,7 +130,7 @@ class ServicesWorker:
 
 
 def main() -> None:
-    process = ServicesWorker(*lines_to_agent())
+    process = ServicesWorker(*sockets_to_agent())
     # The agent stops this process with SIGTERM.
     signal.signal(signal.SIGTERM, lambda *_: process.end())
     try:

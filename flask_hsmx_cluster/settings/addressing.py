@@ -58,7 +58,7 @@ def overlap(first: Interface, other: Interface) -> bool:
     )
 
 
-class Placed:
+class NetworkIndex:
     """An index for finding overlaps among thousands of networks: fifty times as fast as :func:`overlap`."""
 
     def __init__(self, entries: Iterable[tuple[str, Interface, str]] = ()) -> None:

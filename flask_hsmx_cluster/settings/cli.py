@@ -78,7 +78,7 @@ def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
         return say(_("This gateway is not in a cluster."))
     for label, text in words.rows(held["settings"]).items():
         say(f"{label + ':':32} {text}")
-    say(f"{_('Preferred gateway') + ':':32} {words.setting(held['settings'])}")
+    say(f"{_('Preferred gateway') + ':':32} {words.preference_setting(held['settings'])}")
     say(_("Revision %(n)s, saved on %(name)s.", n=held["revision"], name=held["author"]))
     if held["conflict"] is not None:
         _print_conflict(held)

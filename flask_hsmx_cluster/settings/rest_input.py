@@ -32,11 +32,11 @@ _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] =
 #: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
 _SHARED = ("settings.virtual_ips.*", "settings.networks.*", "settings.aliases.*", "settings.routes.*")
 #: Unknown keys reported at once: the same mistake may be in each row of a long list.
-MOST_NAMED = 10
+MAX_NAMED = 10
 _fields = cache(get_type_hints)
 
 
-def respell(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
+def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
     """Rewrite ``settings`` and ``ends`` of a request in place.
 
     :param ports: returns the names of this gateway's ports; it is asked only about a name with capitals.
@@ -96,7 +96,7 @@ def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, 
                 yield holder, key, f"{above}{key}"
 
 
-def demand_known(data: object, kind: Any, name: str) -> None:
+def refuse_unknown_keys(data: object, kind: Any, name: str) -> None:
     """Refuse keys, at any depth, that the dataclasses lack. Values are not checked.
 
     An unnoticed ``alias`` for ``aliases`` would delete all aliases. Stored settings and the peer's skip this check.
@@ -105,7 +105,7 @@ def demand_known(data: object, kind: Any, name: str) -> None:
     :param name: the data's key in the request.
     :raises ChecksFailed: names the keys that do not exist.
     """
-    if findings := list(islice(_unknown_keys(data, kind, name), MOST_NAMED)):
+    if findings := list(islice(_unknown_keys(data, kind, name), MAX_NAMED)):
         raise ChecksFailed(findings)
 
 

@@ -31,7 +31,7 @@ from .model import to_dict as settings_to_dict
 from .values import REQUIRED, Constraint, Json, Text, between, read
 
 #: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
-MOST_NUMBER = 2**31 - 1
+MAX_NUMBER = 2**31 - 1
 #: Number of stored ancestors. A gateway that missed more revisions reports a conflict, and loses nothing.
 MAX_LINEAGE = 64
 
@@ -64,14 +64,14 @@ class Revision:
     :param key_id: cluster key of the signature.
     """
 
-    number: Annotated[int, between(0, MOST_NUMBER)]
+    number: Annotated[int, between(0, MAX_NUMBER)]
     parent: _Digest
     merged: _Digest
     author: Text
     author_name: Text
     changed_at: Text
     settings: Annotated[Settings, settings_from_dict]
-    key_id: Annotated[int, between(0, MOST_NUMBER), REQUIRED] = 0
+    key_id: Annotated[int, between(0, MAX_NUMBER), REQUIRED] = 0
     signature: Annotated[bytes, REQUIRED] = b""
 
     @cached_property

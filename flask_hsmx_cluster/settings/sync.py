@@ -31,7 +31,7 @@ CHANGE_TIMEOUT_S = 12.0
 #: A revision that the peer prepared but never applied may be overridden after this time, s.
 PREPARED_LIFETIME_S = 30.0
 #: Maximum interval between synchronisations, s, even if nothing has changed.
-SYNC_EVERY_S = 30.0
+SYNC_INTERVAL_S = 30.0
 #: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
 UNDELIVERED_S = 15.0
 
@@ -46,11 +46,11 @@ class SettingsSync:
     def __init__(
         self,
         cluster: Cluster,
-        exchange: PeerRPC,
+        rpc: PeerRPC,
         check_data: Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]] = lambda _routes, _peer: iter(()),
     ) -> None:
         self._cluster = cluster
-        self._exchange = exchange
+        self._rpc = rpc
         self._check_data = check_data
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
@@ -61,10 +61,10 @@ class SettingsSync:
         #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
-        exchange.handle("prepare", self._on_prepare)
-        exchange.handle("apply", self._on_apply)
-        exchange.handle("abort", self._on_abort)
-        exchange.handle("sync", self._on_sync)
+        rpc.handle("prepare", self._on_prepare)
+        rpc.handle("apply", self._on_apply)
+        rpc.handle("abort", self._on_abort)
+        rpc.handle("sync", self._on_sync)
 
     # -- changing ---------------------------------------------------------------------------------------------
 
@@ -126,13 +126,13 @@ class SettingsSync:
             text = Sentence("%(name)s has an older version that does not know all of these settings.", name=other.name)
             raise ChecksFailed([Finding("protocol_incompatible", text,
                                         Sentence("Update %(name)s first.", name=other.name))])
-        ports = {cluster.node_id: cluster.hot.ports()}
+        ports = {cluster.node_id: cluster.heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
         there = False
         if peer is not None:
             self._let_in(_addresses(settings, peer.node_id))
             try:
-                reply = self._exchange.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
+                reply = self._rpc.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
                 ports[peer.node_id] = [dict(port) for port in checks.ports_from(reply["ports"])]
                 there = True
             except (PeerUnavailable, ValueError, KeyError):
@@ -181,10 +181,10 @@ class SettingsSync:
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
             """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
-            return [mac for mac in self._cluster.hot.probe_address(port, address, timeout_s) if mac not in macs]
+            return [mac for mac in self._cluster.heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
 
         def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-            found = self._cluster.hot.probe_addresses(wanted)
+            found = self._cluster.heartbeat.probe_addresses(wanted)
             return {place: [mac for mac in answered if mac not in macs] for place, answered in found.items()}
 
         yield from address_conflicts.check_virtual_ips(new, probe)
@@ -213,7 +213,7 @@ class SettingsSync:
     def _prepare_on_peer(self, revision: Revision) -> bool:
         """Prepare on the peer; False if it is absent."""
         try:
-            self._exchange.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
+            self._rpc.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
         except PeerUnavailable as error:
             log.info("The other gateway is absent, it gets the settings later: %s", error.message)
             return False
@@ -221,7 +221,7 @@ class SettingsSync:
 
     def _apply_on_peer(self, digest: str) -> bool:
         try:
-            self._exchange.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
+            self._rpc.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
         except ClusterError as error:
             self._cluster.store.record(
                 "settings_pending", "warning", "The other gateway has not taken over the settings yet.", [error.message]
@@ -241,7 +241,7 @@ class SettingsSync:
             if not self._cluster.has_peer(heads):
                 return
         try:
-            self._exchange.ask("abort", timeout_s=2.0, digest=digest)
+            self._rpc.ask("abort", timeout_s=2.0, digest=digest)
         except ClusterError as error:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
@@ -264,7 +264,7 @@ class SettingsSync:
             cluster.store.save_heads(prepared)
             self._let_in([])
             self._prepared_at = boot_time_s()
-        cluster.hot.expect_settings()
+        cluster.heartbeat.expect_settings()
         return {"prepared": True}
 
     def _on_apply(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -316,7 +316,7 @@ class SettingsSync:
 
     def _note_failure(self, error: ClusterError) -> None:
         """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
-        heads, peer, now = self._cluster.heads(), self._cluster.hot.snapshot()["peer"], boot_time_s()
+        heads, peer, now = self._cluster.heads(), self._cluster.heartbeat.snapshot()["peer"], boot_time_s()
         lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
         if lack is None:
             self.undelivered = self._failing_since = None
@@ -338,7 +338,7 @@ class SettingsSync:
                             new=new, name=name, old=old), UNDELIVERED_S
         if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
             return Sentence("%(name)s has not confirmed the settings of revision %(mine)s.",
-                            name=peer["name"], mine=mine), 3 * SYNC_EVERY_S
+                            name=peer["name"], mine=mine), 3 * SYNC_INTERVAL_S
         return None
 
     def _deliver(self) -> str:
@@ -350,14 +350,14 @@ class SettingsSync:
             self.unfit = None
             return "this gateway was replaced"
         now = boot_time_s()
-        peer = self._cluster.hot.snapshot()["peer"]
+        peer = self._cluster.heartbeat.snapshot()["peer"]
         heard = peer is not None and peer.get("role") != "unknown"
         if heard and peer.get("revision") not in (None, heads.applied.number):
             self._peer_differs = True
-        if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_EVERY_S):
+        if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"
         try:
-            answer = self._exchange.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
+            answer = self._rpc.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
             verdict = self._merge(answer.get("offer"), str(answer.get("role")))
         except Replaced:
             self._cluster.step_aside()
@@ -398,7 +398,9 @@ class SettingsSync:
     def _check_here(self, settings: Settings) -> None:
         """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Noted once for each reason."""
         cluster = self._cluster
-        findings = [item for item in rules.check(settings, {cluster.node_id: cluster.hot.ports()}) if item.blocking]
+        findings = [
+            item for item in rules.check(settings, {cluster.node_id: cluster.heartbeat.ports()}) if item.blocking
+        ]
         text = findings[0].text if findings else ""
         if findings and text != self._refused_before:
             cluster.store.record(

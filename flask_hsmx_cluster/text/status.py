@@ -436,7 +436,7 @@ def compare(mine: dict[str, Any], theirs: dict[str, Any]) -> list[tuple[str, str
     return [(label, left.get(label, "–"), right.get(label, "–")) for label in {**left, **right}]
 
 
-def describe(status: dict[str, Any]) -> str:
+def preference_status(status: dict[str, Any]) -> str:
     """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
     found = status.get("preference")
     if found is None:
@@ -453,7 +453,7 @@ def describe(status: dict[str, Any]) -> str:
     return ""
 
 
-def setting(settings: dict[str, Any]) -> str:
+def preference_setting(settings: dict[str, Any]) -> str:
     """Return the setting of the preferred gateway as text."""
     advanced = settings["advanced"]
     names = {node["node_id"]: node["name"] for node in settings["nodes"]}
@@ -462,12 +462,12 @@ def setting(settings: dict[str, Any]) -> str:
     return _("%(name)s, after %(n)s min", name=names.get(advanced["preferred"], "?"), n=advanced["preferred_delay_min"])
 
 
-def possible(status: dict[str, Any]) -> bool:
+def may_take_over(status: dict[str, Any]) -> bool:
     """Return whether this gateway waits for a silent peer, so that an operator may force a takeover."""
     return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
 
 
-def plan(status: dict[str, Any]) -> list[str]:
+def take_over_plan(status: dict[str, Any]) -> list[str]:
     """Return the steps and risks of a forced takeover."""
     peer, shared = status["peer"]["name"], addresses(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])

@@ -129,7 +129,7 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
         raise _Malformed("The body is not a JSON object.")
     # Flask-Security takes a user's token from the body, too.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
-    rest_input.respell(body, lambda: {port["name"] for port in call("ports")["ports"]})
+    rest_input.normalise(body, lambda: {port["name"] for port in call("ports")["ports"]})
     for name, value in body.items():
         if name not in known:
             raise _Malformed(Sentence("There is no argument %(name)s.", name=f"{name!r:.60}"),
@@ -138,9 +138,9 @@ def _arguments(known: Mapping[str, Argument]) -> dict[str, Any]:
             raise _Malformed(Sentence("The argument %(name)s must be a %(kind)s.",
                                       name=repr(name), kind=known[name].kind.__name__))
     if "ends" in body:
-        rest_input.demand_known(body["ends"], Mapping[str, settings.LinkEnd], "ends")
+        rest_input.refuse_unknown_keys(body["ends"], Mapping[str, settings.LinkEnd], "ends")
     if "settings" in body:
-        rest_input.demand_known(body["settings"], settings.Settings, "settings")
+        rest_input.refuse_unknown_keys(body["settings"], settings.Settings, "settings")
         settings.from_dict(body["settings"])
     return body
 

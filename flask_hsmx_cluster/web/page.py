@@ -59,12 +59,12 @@ def status_context(status: dict[str, Any]) -> dict[str, Any]:
     return {
         "status": status, "drawing": diagram(status), "drawing_text": describe(status),
         "data": data_words.describe(status), "services": services_words.describe(status),
-        "preference": words.describe(status), "files": files_words.describe(status),
+        "preference": words.preference_status(status), "files": files_words.describe(status),
         "renewal": renewal_words.summary(status["renewal"]),
         "arbiter": arbiter_words.describe(status),
         "may": state().allows("administer"),
-        "may_take_over": (possible := words.possible(status)),
-        "take_over_plan": words.plan(status) if possible else [],
+        "may_take_over": (possible := words.may_take_over(status)),
+        "take_over_plan": words.take_over_plan(status) if possible else [],
     }
 
 

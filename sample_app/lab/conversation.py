@@ -11,12 +11,12 @@ from types import TracebackType
 from typing import Self
 
 from .measure import longest_gap_ms
-from .namespace import PATIENCE_S
+from .namespace import TIMEOUT_S
 from .topology import Lab
 
 _PORT = 8443
 #: Between two messages of one end, s.
-_EVERY_S = 0.005
+_INTERVAL_S = 0.005
 _MESSAGE = b"still here\n"
 
 
@@ -77,7 +77,7 @@ class Conversation:
         _, outside = self._may_speak
         outside.set()
 
-    def survived(self, at: float, timeout_s: float = PATIENCE_S) -> bool:
+    def survived(self, at: float, timeout_s: float = TIMEOUT_S) -> bool:
         """Wait until both ends have heard something after a time; False: the connection broke, or nothing came."""
         deadline = time.monotonic() + timeout_s
         while not self.broken and time.monotonic() < deadline:
@@ -91,7 +91,7 @@ class Conversation:
         return max(longest_gap_ms(list(times), at, at + within_s) for times in self.heard)
 
     def _send(self, end: socket.socket, may: threading.Event) -> None:
-        while not self._ended.wait(_EVERY_S) and not self.broken:
+        while not self._ended.wait(_INTERVAL_S) and not self.broken:
             if not may.is_set():
                 continue
             try:

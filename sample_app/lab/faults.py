@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from .namespace import PATIENCE_S, LabError, run
+from .namespace import TIMEOUT_S, LabError, run
 from .netlink import PortSwitch
 
 if TYPE_CHECKING:
@@ -266,7 +266,7 @@ class Faults:
             self._loss_now = self._loss_percent
 
     def _bridge_port(self, gateway: Gateway, *setting: str) -> None:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 run(["bridge", "-n", self._lab.switch.name, "link", "set", "dev", f"lan-{gateway.name}", *setting])

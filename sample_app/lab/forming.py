@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 from .gateway import Gateway
-from .namespace import PATIENCE_S, LabError
+from .namespace import TIMEOUT_S, LabError
 from .topology import Lab
 
 
-def form(lab: Lab, *options: str, heartbeat_ms: int = 100, ipv6: bool = True, timeout_s: float = PATIENCE_S) -> None:
+def form(lab: Lab, *options: str, heartbeat_ms: int = 100, ipv6: bool = True, timeout_s: float = TIMEOUT_S) -> None:
     """Create a cluster on gateway a, join it from b, and wait until a is active and b passive.
 
     :param options: more options for ``flask cluster create``.
@@ -46,7 +46,7 @@ def roles(lab: Lab) -> dict[str, str]:
     return {gateway.name: gateway.role() for gateway in lab.gateways}
 
 
-def wait_for_roles(lab: Lab, active: Gateway | None = None, timeout_s: float = PATIENCE_S) -> Gateway:
+def wait_for_roles(lab: Lab, active: Gateway | None = None, timeout_s: float = TIMEOUT_S) -> Gateway:
     """Wait until exactly one gateway is active, its peer passive and ready to take over; return the active.
 
     :param active: which one it has to be; None if either will do.

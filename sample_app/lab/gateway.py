@@ -17,9 +17,9 @@ from typing import Any
 
 from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.errors import AgentUnavailable
-from flask_hsmx_cluster.linux.file_io import LINK
+from flask_hsmx_cluster.linux.file_io import MEMORY_LINK
 
-from .namespace import PATIENCE_S, LabError, Namespace
+from .namespace import TIMEOUT_S, LabError, Namespace
 from .postgres import PostgresServer
 from .privileges import (
     AGENT_CAPABILITIES,
@@ -48,7 +48,7 @@ class CommandFailed(LabError):
 
 def lose_memory(state: Path) -> None:
     """Let the memory that outlives an agent, but not its machine, be gone."""
-    shutil.rmtree((state / LINK).resolve(), ignore_errors=True)
+    shutil.rmtree((state / MEMORY_LINK).resolve(), ignore_errors=True)
 
 
 class Gateway:
@@ -250,7 +250,7 @@ class Gateway:
         argv = (sys.executable, "-m", "sample_app.https")
         self.https = self._start("https", WEB_UID, NO_CAPABILITIES, *argv)
 
-    def wait_until_ready(self, timeout_s: float = PATIENCE_S) -> None:
+    def wait_until_ready(self, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until the agent answers and the web app listens.
 
         :raises LabError: not in time, or one of them has ended; the message holds the end of its log.
@@ -268,7 +268,7 @@ class Gateway:
         """End the web app, as a service manager does."""
         if self.web is not None:
             self.web.terminate()
-            self.web.wait(PATIENCE_S)
+            self.web.wait(TIMEOUT_S)
             self.web = None
 
     def signal_agent(self, number: signal.Signals) -> None:
@@ -298,7 +298,7 @@ class Gateway:
 
     # Talking to it
 
-    def cli(self, *arguments: str, timeout_s: float = PATIENCE_S, uid: int = WEB_UID) -> Any:
+    def cli(self, *arguments: str, timeout_s: float = TIMEOUT_S, uid: int = WEB_UID) -> Any:
         """Run ``flask cluster ... --json`` on the gateway as the web app's user, and return what it prints.
 
         :raises CommandFailed: it ended with an error, which the message holds.

@@ -13,11 +13,11 @@ from urllib.parse import urlencode, urlsplit
 
 from .gateway import Gateway
 from .internet import SITE, Internet, Record
-from .namespace import PATIENCE_S, LabError, Namespace, run
+from .namespace import TIMEOUT_S, LabError, Namespace, run
 from .topology import Lab
 
 #: While it surfs, the guest loads a page of so many bytes this often, s.
-PAGE_BYTES, PAGE_EVERY_S = 2000, 0.05
+PAGE_BYTES, PAGE_INTERVAL_S = 2000, 0.05
 
 
 def sell_voucher(gateway: Gateway, note: str = "") -> str:
@@ -76,7 +76,7 @@ class Guest:
     def close(self) -> None:
         self._ended.set()
         if self._thread.is_alive():
-            self._thread.join(PATIENCE_S)
+            self._thread.join(TIMEOUT_S)
 
     def mbit(self, size: int = 500_000, upload: bool = False) -> float:
         """Return the speed at which so many bytes travel, Mbit/s."""
@@ -109,7 +109,7 @@ class Guest:
         )  # fmt: skip
 
     def _surf(self) -> None:
-        while not self._ended.wait(PAGE_EVERY_S):
+        while not self._ended.wait(PAGE_INTERVAL_S):
             try:
                 if self.portal():
                     self.logins_lost += 1
@@ -134,7 +134,7 @@ class Guest:
 
 def until(done: Callable[[], object], problem: str) -> None:
     """Wait for what is only a matter of time."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         with contextlib.suppress(LabError):
             if done():

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Any, NamedTuple, Self
 
-from .namespace import PATIENCE_S, LabError, Namespace
+from .namespace import TIMEOUT_S, LabError, Namespace
 from .privileges import REPOSITORY
 
 
@@ -87,7 +87,7 @@ class Watcher:
                 [sys.executable, "-m", self.PROGRAM, *self._arguments],
                 cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=output,
             )
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while not self._read():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 self.__exit__(None, None, None)
@@ -145,7 +145,7 @@ class Pinger(Watcher):
         """
         return longest_gap_ms([reply.answered for reply in self.replies()], at, at + within_s)
 
-    def wait_for_reply(self, after: float, timeout_s: float = PATIENCE_S) -> float:
+    def wait_for_reply(self, after: float, timeout_s: float = TIMEOUT_S) -> float:
         """Wait until an echo sent after ``after`` is answered, and return when that was.
 
         :raises LabError: none was.
@@ -195,7 +195,7 @@ class Sweeper(Watcher):
             for address, times in zip(self.addresses, answered, strict=True)
         }
 
-    def wait_for_replies(self, after: float, timeout_s: float = PATIENCE_S) -> None:
+    def wait_for_replies(self, after: float, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until each address has answered an echo sent after ``after``.
 
         :raises LabError: one did not.

@@ -22,10 +22,10 @@ class LabError(Exception):
 
 
 #: What is only a matter of time is waited for so long, s: a starved machine takes ten times as long as another.
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 
-def run(argv: Sequence[str], stdin: str = "", timeout_s: float = PATIENCE_S) -> str:
+def run(argv: Sequence[str], stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
     """Run a command to its end and return its standard output.
 
     :raises LabError: it failed; the message holds its standard error.
@@ -56,7 +56,7 @@ class Namespace:
         """Return the command that runs ``argv`` inside."""
         return ["ip", "netns", "exec", self.name, *argv]
 
-    def run(self, *argv: str, stdin: str = "", timeout_s: float = PATIENCE_S) -> str:
+    def run(self, *argv: str, stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
         """Run a command inside to its end and return its standard output."""
         return run(self.command(*argv), stdin, timeout_s)
 

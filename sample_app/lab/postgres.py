@@ -27,7 +27,7 @@ from .namespace import LabError, run
 from .privileges import GROUP, NO_CAPABILITIES, POSTGRES_UID
 
 #: Oldest major version that two gateways can use.
-LEAST_VERSION = 15
+MIN_VERSION = 15
 _DEBIAN = Path("/usr/lib/postgresql")
 _STOP = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
 
@@ -57,7 +57,7 @@ def binaries() -> Path | None:
         return Path(wanted)
     found = (path for path in _DEBIAN.glob("*/bin") if (path / "postgres").exists() and path.parent.name.isdecimal())
     newest = max(found, key=lambda path: int(path.parent.name), default=None)
-    return newest if newest is not None and int(newest.parent.name) >= LEAST_VERSION else None
+    return newest if newest is not None and int(newest.parent.name) >= MIN_VERSION else None
 
 
 def free_port(address: str = "127.0.0.1") -> int:
@@ -270,7 +270,7 @@ def _image() -> Path:
 def _program(name: str) -> str:
     directory = binaries()
     if directory is None:
-        raise LabError(f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)")
+        raise LabError(f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)")
     return str(directory / name)
 
 

@@ -23,7 +23,7 @@ from .namespace import Namespace
 from .netlink import AddressSocket
 from .sales import Sales
 
-_FLUSH_EVERY_S = 0.05
+_FLUSH_INTERVAL_S = 0.05
 _ECHO = struct.Struct("!BBHHHQd")  # type, code, checksum, identifier, sequence; number and time sent
 _ARP = struct.Struct("!HHBBH6s4s6s4s")
 _ETHERNET = struct.Struct("!6s6sH")
@@ -172,7 +172,7 @@ def watch(program: Watch) -> None:
             turn_at = max(turn_at + program.interval_s, now)
         if now >= flush_at:
             _flush(lines)
-            flush_at = now + _FLUSH_EVERY_S
+            flush_at = now + _FLUSH_INTERVAL_S
         wait = max(0.0, min(turn_at, flush_at if lines else turn_at) - time.monotonic())
         ready, _, _ = select.select([*program.sockets, sys.stdin], [], [], wait)
         if ready and ready != [sys.stdin]:

@@ -19,13 +19,13 @@ from urllib.parse import urlencode
 from .namespace import LabError, Namespace
 
 #: Between two looks at what is being connected, s.
-LOOK_EVERY_S = 0.002
+LOOK_INTERVAL_S = 0.002
 #: A connection that is not there by then, and an answer that has not come by then, are waited for no longer, s.
-CONNECT_MOST_S, ANSWER_MOST_S = 0.1, 2.0
+MAX_CONNECT_S, MAX_ANSWER_S = 0.1, 2.0
 #: So many sales that are under way are a crowd. A web app that needs 50 ms for each, on a busy machine, answers the
 #: last one in time; were there many more, it would answer none. But whoever comes then, each 0.1 s, may well be served:
 #: those before may wait for a gateway that has given up the address.
-CROWD, IN_CROWD_EVERY_S = 32, 0.1
+CROWD, IN_CROWD_INTERVAL_S = 32, 0.1
 
 
 @dataclass
@@ -44,7 +44,7 @@ class Sales:
     :param every_s: between two sales, s.
     """
 
-    interval_s = LOOK_EVERY_S
+    interval_s = LOOK_INTERVAL_S
 
     def __init__(self, namespace: Namespace, address: str, prefix: str, every_s: float) -> None:
         self._every_s = every_s
@@ -63,11 +63,13 @@ class Sales:
     def turn(self, number: int) -> None:
         now = time.monotonic()
         for sale in list(self._sales):
-            if now - sale.sent > (ANSWER_MOST_S if sale.connected else CONNECT_MOST_S):
+            if now - sale.sent > (MAX_ANSWER_S if sale.connected else MAX_CONNECT_S):
                 self._forget(sale)
             elif not sale.connected:
                 self._ask(sale)
-        if now - self._began >= (self._every_s if len(self._sales) < CROWD else max(self._every_s, IN_CROWD_EVERY_S)):
+        if now - self._began >= (
+            self._every_s if len(self._sales) < CROWD else max(self._every_s, IN_CROWD_INTERVAL_S)
+        ):
             self._began = now
             self._begin(now)
 

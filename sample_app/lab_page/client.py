@@ -15,7 +15,7 @@ from typing import Any
 from ..lab import Lab
 
 #: The client asks this often, s.
-ASK_EVERY_S = 0.005
+ASK_INTERVAL_S = 0.005
 #: A column of the chart lasts this long, s, and the chart has this many.
 COLUMN_S = 0.05
 COLUMNS = 600
@@ -54,7 +54,7 @@ class LiveClient:
         self._first_answer: float | None = None
         names = [gateway.namespace.name for gateway in lab.gateways]
         self._probes = [
-            self._follow(self._answer, "ping", lab.client.name, lab.virtual_ip, str(ASK_EVERY_S)),
+            self._follow(self._answer, "ping", lab.client.name, lab.virtual_ip, str(ASK_INTERVAL_S)),
             self._follow(self._address, "addresses", *names),
         ]
 
@@ -91,7 +91,7 @@ class LiveClient:
         """
         now = time.monotonic()
         newest = int((now - LATE_S) / COLUMN_S)
-        most = COLUMN_S / ASK_EVERY_S
+        most = COLUMN_S / ASK_INTERVAL_S
         with self._lock:
             started = int((self._first_answer or now) / COLUMN_S)
             columns = "".join(

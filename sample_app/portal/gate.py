@@ -19,7 +19,7 @@ from . import kernel
 from .site import Site, database
 
 #: The logins are read this often unasked, and the kernel is compared this often with what was loaded, s.
-READ_EVERY_S, COMPARE_EVERY_S = 1.0, 5.0
+READ_INTERVAL_S, COMPARE_INTERVAL_S = 1.0, 5.0
 _OPEN = "SELECT session, mac, address, kbit, ends_at > now() FROM guest_login WHERE reported <> 'stop'"
 
 
@@ -46,7 +46,7 @@ class Gate:
         if self._rows is None:
             return
         if self._listing and time.monotonic() >= self._compare_at:
-            self._compare_at = time.monotonic() + COMPARE_EVERY_S
+            self._compare_at = time.monotonic() + COMPARE_INTERVAL_S
             if kernel.listing(self._port) != self._listing:
                 self._load(self._rows)
         if not self._listing:
@@ -76,7 +76,7 @@ def main() -> None:
     path.unlink(missing_ok=True)
     with socket.create_server(site.socket, family=socket.AF_UNIX) as listener:
         path.chmod(0o660)  # for the web app
-        listener.settimeout(READ_EVERY_S)
+        listener.settimeout(READ_INTERVAL_S)
         gate = Gate(site.port)
         gate.refresh()
         while True:

@@ -4,16 +4,16 @@ import _socket
 import sys
 import time
 
-PATIENCE_S = 5.0
+TIMEOUT_S = 5.0
 
 
 def refresh(path: str) -> bool:
     """Tell whether the kernel has all logins now."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         line = _socket.socket(_socket.AF_UNIX)
         try:
-            line.settimeout(PATIENCE_S)
+            line.settimeout(TIMEOUT_S)
             line.connect(path)
             return line.recv(1) == b"1"
         except OSError:  # the gate is being started

@@ -45,9 +45,9 @@ ROWS_A_RUN = 1_000_000
 THINK_S = 0.02
 IN_ORDER_WITHIN_S = 60.0
 #: Agents answer no more than some dozens of questions in a second.
-LOOK_EVERY_S = 0.05
+LOOK_INTERVAL_S = 0.05
 #: What the survivor must have accepted before the other one comes back.
-ACCEPTED_LEAST = 20
+MIN_ACCEPTED = 20
 #: Ways of a rejoin; any other one reads all rows.
 REJOIN_WAYS = {"resume", "replace"}
 
@@ -94,7 +94,7 @@ class Hotel:
         with Seller(self.lab.client, self.lab.virtual_ip, f"h{writers.first}-") as seller:
             clients = _Clients(writers, seller)
             with writers:
-                _wait(lambda: len(seller.sales()) >= ACCEPTED_LEAST, "no sale is accepted")
+                _wait(lambda: len(seller.sales()) >= MIN_ACCEPTED, "no sale is accepted")
                 yield clients
             seller.stop()
             clients.sales = seller.sales()
@@ -132,7 +132,7 @@ class Hotel:
                 if time.monotonic() > deadline:
                     log = server_of(rejoining or active).log()[-1500:]
                     raise LabError(f"not in order after {within_s:.0f} s: {following}\n{log}")
-                time.sleep(LOOK_EVERY_S)
+                time.sleep(LOOK_INTERVAL_S)
 
     def let_lag(self, active: Gateway, for_s: float) -> None:
         """Keep what an active gateway writes from reaching the other one for a while; it still hears it on the LAN."""
@@ -249,9 +249,9 @@ def _active_lost(synchronous: bool) -> Iterator[Run]:
                     pair.let_lag(active, random.choice((0, 0.2)))
                 at = pair.lab.faults.power_off(active)
                 pair.end_lag(active)
-                _wait(lambda: sum(sale.sent > at for sale in seller.sales()) > ACCEPTED_LEAST,
+                _wait(lambda: sum(sale.sent > at for sale in seller.sales()) > MIN_ACCEPTED,
                       f"{survivor} has accepted no sale")
-                _wait(lambda: sum(each.host == host for each in writers.acknowledged) > ACCEPTED_LEAST,
+                _wait(lambda: sum(each.host == host for each in writers.acknowledged) > MIN_ACCEPTED,
                       f"{survivor} has accepted no row")
                 rejoin_ms = pair.power_on(active, survivor)
             pair.compare(survivor)

@@ -28,7 +28,7 @@ FILES, DIRECTORIES, LEAST, MOST = 10_000, 100, 1_000, 100_000
 #: Files written anew before the power goes.
 REWRITTEN = 500
 #: Longest wait for anything, s.
-PATIENCE_S = 300.0
+TIMEOUT_S = 300.0
 _TAG = 16
 
 
@@ -102,7 +102,7 @@ def _changed(lab: Lab) -> float:
     copy, began = _path(lab.other(active), number), time.monotonic()
     data = _write(_path(active, number), random.randrange(LEAST, MOST))
     while copy.read_bytes() != data:
-        if time.monotonic() - began > PATIENCE_S:
+        if time.monotonic() - began > TIMEOUT_S:
             raise LabError("the changed file does not arrive")
         time.sleep(0.001)
     return (time.monotonic() - began) * 1000
@@ -141,7 +141,7 @@ def _rsync(passive: Gateway, active: Gateway, copy: Path) -> None:
 def _torn(lab: Lab) -> float:
     """Return how many files the passive gateway's power failure in the middle of a transfer has torn."""
     while True:
-        active = wait_for_roles(lab, timeout_s=PATIENCE_S)
+        active = wait_for_roles(lab, timeout_s=TIMEOUT_S)
         passive = lab.other(active)
         _alike(lab)
         numbers = random.sample(range(FILES), min(REWRITTEN, FILES))
@@ -171,7 +171,7 @@ def _arriving(gateway: Gateway) -> bool:
 
 
 def _wait(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline:
             raise LabError(what)

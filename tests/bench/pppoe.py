@@ -25,7 +25,7 @@ WAYS = ("request", "power_off", "request", "agent_killed", "request")
 UNITS = {"discoveries_at_once": "count", **{f"pppoe_back_{way}": "ms" for way in dict.fromkeys(WAYS)}}
 USER, PASSWORD = "hotel", "secret"
 #: Longest wait for anything, s.
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
 def measure(results: Results, cases: Sequence[str]) -> None:
@@ -62,7 +62,7 @@ def _connect(lab: Lab) -> None:
 
 def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
     """Fail over once, and wait until all is well again. Returns when the connection was back after the role, ms."""
-    active = wait_for_roles(lab, timeout_s=PATIENCE_S)
+    active = wait_for_roles(lab, timeout_s=TIMEOUT_S)
     other = lab.other(active)
     _wait(lambda: bool(active.call("status")["readiness"]["ready"]), "the pair is not ready")
     _wait(lambda: _up(watch) is not None and _mac(active) == _mac_of(watch), "the active has no session")
@@ -103,7 +103,7 @@ def _up(watch: PPPoEWatch) -> float | None:
 
 
 def _wait(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline:
             raise LabError(what)

@@ -11,12 +11,12 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from flask_hsmx_cluster.decision.arbiter import ANSWER_MOST_S
+from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
 from flask_hsmx_cluster.decision.bounds import Fault, Site, relieved_s
 from flask_hsmx_cluster.decision.bounds import bound as stated
 from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
 from flask_hsmx_cluster.text import promise
-from sample_app.lab.sales import ANSWER_MOST_S as SALE_MOST_S
+from sample_app.lab.sales import MAX_ANSWER_S as MAX_SALE_S
 from tests.simulation.services import SILENT_LEASES
 
 from .kinds import KINDS
@@ -193,7 +193,7 @@ def _no_write_ms(kinds: Iterable[str], at_active: bool) -> float:
     if at_active and _WEB_APP & set(kinds):
         return math.inf
     if at_active and any(FAULTS.get(kind) is Fault.DATABASE for kind in kinds):
-        return FOUND_MS + CONFIRMED_MS + 1000 * SALE_MOST_S  # the client gives up those that hang first
+        return FOUND_MS + CONFIRMED_MS + 1000 * MAX_SALE_S  # the client gives up those that hang first
     return CONFIRMED_MS
 
 
@@ -208,9 +208,9 @@ def _several(kinds: list[str], arbiter: ArbiterUse) -> Bound:
         if arbiter is ArbiterUse.NONE or (arbiter is ArbiterUse.ASKED and _UNANSWERED & set(kinds)):
             two_ms, why = math.inf, "together they may sever every wire: both serve while they last"
         elif arbiter is ArbiterUse.ASKED:
-            two_ms, why = max(two_ms, 1000 * ANSWER_MOST_S), "the arbiter lets one of them serve"
+            two_ms, why = max(two_ms, 1000 * MAX_ANSWER_S), "the arbiter lets one of them serve"
     if arbiter:
-        waits_s = ANSWER_MOST_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
+        waits_s = MAX_ANSWER_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
     return Bound(two_ms, found.none_ms + 1000 * waits_s, why)
 
 

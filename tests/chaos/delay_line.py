@@ -1,4 +1,4 @@
-"""A slow and uneven cable: ``python -m tests.chaos.delay_line SWITCH CABLE LEAST_MS MOST_MS``.
+"""A slow and uneven cable: ``python -m tests.chaos.delay_line SWITCH CABLE MIN_MS MAX_MS``.
 
 The lab's kernel may lack netem, so frames are delayed by hand: packet sockets at both of the cable's ports see each
 frame that a gateway sends before the switch drops it (which :meth:`Faults.cut` makes it do), and this program sends it

@@ -34,7 +34,7 @@ BEFORE_S, AFTER_S = 1.0, 0.5
 #: How often it is tried to make a pair.
 _TRIES = 3
 #: Names of lost writes that are kept.
-_MOST_NAMES = 50
+_MAX_NAMES = 50
 
 
 def run_episode(place: Site, episode: Episode) -> Record:
@@ -64,7 +64,7 @@ def run_episode(place: Site, episode: Episode) -> Record:
     except psycopg.Error:
         lost = []  # its PostgreSQL does not answer: the pair is not in order, which is said already
     if lost:
-        record.add(LOST, "lost", at, at, count=len(lost), names=lost[:_MOST_NAMES])
+        record.add(LOST, "lost", at, at, count=len(lost), names=lost[:_MAX_NAMES])
     record.begin(f"{NUMBERED} {episode.number}", since, at, arbiter=place.arbiter_use)
     return record
 
@@ -177,7 +177,7 @@ class Run:
             record = Record()
             record.begin(f"the whole run until {now:.0f} s", began, now)
             record.add(WORKED, "in order", now, now)
-            record.add(LOST, "lost", now, now, count=len(lost), names=lost[:_MOST_NAMES])
+            record.add(LOST, "lost", now, now, count=len(lost), names=lost[:_MAX_NAMES])
             record.append_to(self.lines)
             verdict = judge(record)
             self._keep(record, verdict, place, "end")

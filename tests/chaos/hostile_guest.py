@@ -21,7 +21,7 @@ PORT = "lan0"
 #: It hears this many of each gateway's heartbeats first, at most so long, s.
 HEARD, HEARS_S = 10, 2.0
 #: Between two frames, and in all if nobody ends it before, s.
-PAUSE_S, MOST_S = 0.002, 60.0
+PAUSE_S, MAX_S = 0.002, 60.0
 _ETH_P_ALL, _ETHERNET, _IPV4, _ARP = 3, b"\x88\xb5", b"\x08\x00", b"\x08\x06"
 
 
@@ -78,7 +78,7 @@ def main(client: str, first: str, second: str, address: str) -> None:
     heard = [frame for gateway in (first, second) for frame in heartbeats(Namespace(gateway))]
     claims = [claim(mac, address) for mac in {frame[6:12] for frame in heard}]
     dice = random.Random(len(heard))
-    until = time.monotonic() + MOST_S
+    until = time.monotonic() + MAX_S
     with wire(Namespace(client), 0) as port:
         print("ready", flush=True)
         for number in itertools.cycle(range(10)):

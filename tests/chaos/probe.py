@@ -18,7 +18,7 @@ from sample_app.lab import Namespace
 from sample_app.lab.probe import Ping, watch
 
 #: Shorter outages are not told; how often it is told that there are answers, s.
-WORTH_S, SEEN_EVERY_S = 0.02, 0.25
+WORTH_S, SEEN_INTERVAL_S = 0.02, 0.25
 #: Of a longer time between two questions only so much counts, s: nobody knows what was in between.
 UNASKED_S = 0.1
 
@@ -53,7 +53,7 @@ class Gaps:
         lasted_s = self._interval_s + sum(min(later - one, UNASKED_S) for one, later in pairwise(missed))
         if missed and lasted_s > WORTH_S:
             told.append(["gap", missed[0], missed[0] + lasted_s])
-        if at - self._told > SEEN_EVERY_S:
+        if at - self._told > SEEN_INTERVAL_S:
             told.append(["seen", at])
             self._told = at
         self._answered = number

@@ -35,7 +35,7 @@ from . import clocks, stacks
 from .lost import lost
 from .record import HELD, NO_ANSWER, NO_WRITE, ROLE, SERVED, TWO_MACS, Record, joined, lane, without
 
-PING_EVERY_S, ASK_EVERY_S, LOOK_EVERY_S = 0.004, 0.01, 0.2
+PING_INTERVAL_S, ASK_INTERVAL_S, LOOK_INTERVAL_S = 0.004, 0.01, 0.2
 #: Between two rows of the client at the databases' own sockets, s.
 THINK_S = 0.02
 #: Times without a sale at the virtual IP that are worth telling, s.
@@ -56,7 +56,7 @@ class _Gaps(Watcher):
     PROGRAM = "tests.chaos.probe"
 
     def __init__(self, lab: Lab) -> None:
-        super().__init__(lab.client.name, lab.virtual_ip, lab.router_address, str(PING_EVERY_S))
+        super().__init__(lab.client.name, lab.virtual_ip, lab.router_address, str(PING_INTERVAL_S))
 
 
 class _Look(threading.Thread):
@@ -83,8 +83,8 @@ class _Look(threading.Thread):
                     self._states.append((at, what, more))
                 if serves:
                     now = time.monotonic()
-                    self._served = joined([*self._served, Interval(now, now)], 1.5 * LOOK_EVERY_S)
-            self._over.wait(LOOK_EVERY_S)
+                    self._served = joined([*self._served, Interval(now, now)], 1.5 * LOOK_INTERVAL_S)
+            self._over.wait(LOOK_INTERVAL_S)
 
     def _serves(self) -> bool:
         with contextlib.suppress(OSError, ValueError):
@@ -134,7 +134,7 @@ class Site:
         )
         namespaces = [gateway.namespace for gateway in lab.gateways]
         self._addresses = stack.enter_context(AddressWatch(*namespaces))
-        self._answers = stack.enter_context(ArpWatch(lab.client, lab.virtual_ip, ASK_EVERY_S))
+        self._answers = stack.enter_context(ArpWatch(lab.client, lab.virtual_ip, ASK_INTERVAL_S))
         self._gaps = stack.enter_context(_Gaps(lab))
         self._looks = [_Look(gateway) for gateway in lab.gateways]
         for look in self._looks:
@@ -287,10 +287,10 @@ class Site:
         for _, group in itertools.groupby(self._answers.take(), key=lambda answer: int(answer[0])):
             each = list(group)
             if len({mac for _, _, mac in each}) > 1:
-                twice.append(Interval(each[0][1], each[0][1] + ASK_EVERY_S))
-        for start, end in joined(twice, ASK_EVERY_S):
+                twice.append(Interval(each[0][1], each[0][1] + ASK_INTERVAL_S))
+        for start, end in joined(twice, ASK_INTERVAL_S):
             # One question alone can be answered by who just had the address and by who gets it before reading it.
-            if start >= since and end - start > 1.5 * ASK_EVERY_S:
+            if start >= since and end - start > 1.5 * ASK_INTERVAL_S:
                 record.add(TWO_MACS, "two", start, end)
 
     def _outages(self, record: Record, since: float, now: float) -> None:

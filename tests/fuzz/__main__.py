@@ -28,8 +28,8 @@ from .timing import INPUTS
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 #: Memory that a target may take in all, MB.
-MOST_MB = 1024
-_SAVED_EVERY_S = 2.0
+MAX_MB = 1024
+_SAVED_INTERVAL_S = 2.0
 
 
 class _Session:
@@ -60,7 +60,7 @@ class _Session:
             self._keep(data, error)
             self.target.renew()
         now = time.monotonic()
-        if now - self._saved_at >= _SAVED_EVERY_S or now >= self._until:
+        if now - self._saved_at >= _SAVED_INTERVAL_S or now >= self._until:
             self._saved_at = now
             self.save()
         if now >= self._until:
@@ -125,7 +125,7 @@ def main() -> None:
         return bytes(atheris.Mutate(data, longest))
 
     arguments = [
-        sys.argv[0], str(learned), f"-max_len={target.longest}", f"-rss_limit_mb={MOST_MB}", "-timeout=30",
+        sys.argv[0], str(learned), f"-max_len={target.longest}", f"-rss_limit_mb={MAX_MB}", "-timeout=30",
         *([f"-dict={directory / 'words'}"] if target.words else []), f"-artifact_prefix={directory}/",
         *([f"-seed={options.seed}"] if options.seed else []),
     ]  # fmt: skip

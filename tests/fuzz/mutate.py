@@ -19,7 +19,7 @@ _INTERESTING: tuple[Any, ...] = (
     "10.0.0.1/24", "fe80::1%lan0", "::ffff:10.0.0.1", "10.0.0.1/0", "255.255.255.255", "lan0", [], {}, [[]], [None],
     {"": None}, {"a": {"a": {"a": {}}}}, [0] * 300, ["10.0.0.9"] * 3000,
 )  # fmt: skip
-_PLACES_MOST = 20_000
+_MAX_PLACES = 20_000
 _DEEP = (b"[" * 100_000, b'{"a":' * 50_000, b"1" * 5000)
 
 
@@ -59,7 +59,7 @@ def _mutated_bytes(data: bytes, words: Sequence[bytes], draw: random.Random) -> 
 def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, longest: int) -> bytes:
     tree = [json.loads(data)]
     for _ in range(draw.choice((1, 1, 1, 2, 3))):
-        places = list(islice(_places(tree), _PLACES_MOST))  # what holds itself many times has millions
+        places = list(islice(_places(tree), _MAX_PLACES))  # what holds itself many times has millions
         holder, key = draw.choice(places)
         value = holder[key]
         match draw.randrange(8):

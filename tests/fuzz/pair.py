@@ -16,7 +16,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
-from flask_hsmx_cluster.notify.manager import MOST_TOLD, TAKEN_MOST
+from flask_hsmx_cluster.notify.manager import MAX_TAKEN, MAX_TOLD
 from flask_hsmx_cluster.notify.message import Notice
 from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.pppoe.config import MAX_CONNECTIONS
@@ -42,14 +42,14 @@ class Replicator(Database):
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
-        self._desk = Link(2)
+        self._data_admin = Link(2)
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb in ("survey", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
-        self._desk.asked.clear()
+        self._data_admin.asked.clear()
         seen = super().ask(verb) if verb == "look" else {}
-        return {**seen, **self._desk.ask(verb, timeout_s, **arguments)}
+        return {**seen, **self._data_admin.ask(verb, timeout_s, **arguments)}
 
 
 class FilesProcess:
@@ -97,13 +97,13 @@ class FuzzPair:
             service, config = gateway.service, gateway.config
             files = Files((Tree("portal", "/srv/portal"),))
             object.__setattr__(config, "files", files.to_json())
-            side = FilesManager(service._cluster, service._exchange, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
+            side = FilesManager(service._cluster, service._rpc, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
             side._own = {"key": KEY, "secret": "5" * 64}
             service._files = side
             service._managers.append(side)
             shown: Any = SimpleNamespace(shown=lambda key: {}, command=lambda *one, **wish: None)
-            ConntrackMonitor(service._cluster, service._exchange, shown.shown)
-            PPPoEManager(service._cluster, service._exchange, shown)
+            ConntrackMonitor(service._cluster, service._rpc, shown.shown)
+            PPPoEManager(service._cluster, service._rpc, shown)
             service._notifier._send = _not_sent  # type: ignore[assignment]
 
     def _share(self) -> None:
@@ -119,8 +119,8 @@ class FuzzPair:
     def renew(self) -> None:
         """Start both agents anew on what they had in the beginning."""
         for gateway in self.world.gateways.values():
-            if gateway.service._desk is not None:
-                gateway.service._desk._bulk.stop()
+            if gateway.service._data_admin is not None:
+                gateway.service._data_admin._bulk.stop()
             gateway.store.close()
         if self._number > 1:
             shutil.rmtree(self.place)
@@ -128,7 +128,7 @@ class FuzzPair:
         self._begin()
         if self._formed:
             self._share()
-            self.world.a.hot.role, self.world.b.hot.role = "active", "passive"
+            self.world.a.heartbeat.role, self.world.b.heartbeat.role = "active", "passive"
         self._changes, self._dump = ("", -1), {}
 
     def close(self) -> None:
@@ -157,22 +157,22 @@ class FuzzPair:
     def sealed(self, payload: bytes) -> bytes:
         """Return a request of B to A, sealed with the cluster's key for A's present incarnation."""
         own, other = self.ids
-        receiver = self.world.a.service._exchange._receiver_of(own)
+        receiver = self.world.a.service._rpc._receiver_of(own)
         return seal_request(self.world.b.store.keys()[0], other, own, receiver.incarnation, payload)[0]
 
     def ask_a(self, payload: bytes) -> Any:
         """Let B ask A for anything; return what A answers."""
         own, other = self.ids
-        exchange = self.world.a.service._exchange
-        incarnation = exchange._receiver_of(own).incarnation
+        rpc = self.world.a.service._rpc
+        incarnation = rpc._receiver_of(own).incarnation
         data, request = seal_request(self.world.b.store.keys()[0], other, own, incarnation, payload)
         answer = self.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])["message"]
         return json.loads(open_answer(base64.b64decode(answer), request))
 
     def sealed_answer(self, request: bytes, answer: bytes) -> bytes:
         """Return an answer of B to a request of A."""
-        exchange = self.world.b.service._exchange
-        receiver = exchange._receiver_of(self.ids[1])
+        rpc = self.world.b.service._rpc
+        receiver = rpc._receiver_of(self.ids[1])
         opened = receiver.open_request(request, self.world.b.store.keys())
         return receiver.seal_challenge(opened) if opened.stale else receiver.seal_answer(opened, answer)
 
@@ -222,12 +222,12 @@ class FuzzPair:
     def check_bounds(self) -> None:
         """Raise :class:`Broken` if gateway A remembers more of what it was told than it should."""
         service = self.world.a.service
-        exchange, notifier, heads = service._exchange, service._notifier, service._cluster.heads()
+        rpc, notifier, heads = service._rpc, service._notifier, service._cluster.heads()
         for what, size, most in (
-            ("incarnations", len(exchange._incarnations), 1),
-            ("requests", len(exchange._receiver._seen) if exchange._receiver else 0, MAX_REMEMBERED),
-            ("news", len(notifier._taken), TAKEN_MOST),
-            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MOST_TOLD),
+            ("incarnations", len(rpc._incarnations), 1),
+            ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
+            ("news", len(notifier._taken), MAX_TAKEN),
+            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_TOLD),
             ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
             ("forebears", len(heads.lineage) if heads else 0, MAX_LINEAGE),
         ):
@@ -239,8 +239,8 @@ def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
     """Return real requests and answers of B's agent to A's, in the clear: each as its verb and the whole message."""
     found: list[tuple[str, Any]] = []
     service = pair.world.b.service
-    exchange = service._exchange
-    ask_sealed = exchange._ask_sealed
+    rpc = service._rpc
+    ask_sealed = rpc._ask_sealed
 
     def listen(target: Any, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         answer = ask_sealed(target, payload, timeout_s, repeatable)
@@ -248,7 +248,7 @@ def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
         found.append(("", json.loads(answer)))
         return answer
 
-    with mock.patch.object(exchange, "_ask_sealed", listen):
+    with mock.patch.object(rpc, "_ask_sealed", listen):
         for job in _jobs(service):
             try:
                 job()
@@ -259,8 +259,8 @@ def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
 
 def _jobs(service: Any) -> list[Any]:
     revisions = service._revisions
-    own, other = service._cluster.node_id, service._exchange.peer().node_id
-    ask = service._exchange.ask
+    own, other = service._cluster.node_id, service._rpc.peer().node_id
+    ask = service._rpc.ask
 
     def edit() -> None:
         held = service.settings()

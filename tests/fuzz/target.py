@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 #: No single input of any kind may take longer, s of processor time.
-MOST_S = 2.0
+MAX_S = 2.0
 
 
 class Broken(AssertionError):
@@ -37,7 +37,7 @@ class Target(ABC):
     longest: ClassVar[int] = 4096
     words: ClassVar[Sequence[bytes]] = ()
     is_json: ClassVar[bool] = False
-    most_s: ClassVar[float] = MOST_S
+    most_s: ClassVar[float] = MAX_S
 
     #: Processor time that the last input took in the product, s, where :meth:`take` does more than hand it in.
     handled_s: float | None = None

@@ -17,7 +17,7 @@ import pytest
 from . import targets
 from .corpus import corpus
 from .mutate import _written, mutated
-from .target import MOST_S, Broken, Runner, Target
+from .target import MAX_S, Broken, Runner, Target
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 #: Inputs of each target beside its seeds and the kept ones.
@@ -116,7 +116,7 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr[-2000:]
     told = json.loads(report.read_text())
     assert told["executions"] > 10 and told["crashes"] == {}
-    assert 0 < told["longest_ms"] < 1000 * MOST_S
+    assert 0 < told["longest_ms"] < 1000 * MAX_S
 
 
 def test_what_holds_a_long_list_many_times_is_written_no_further_than_needed() -> None:

@@ -13,12 +13,12 @@ import psycopg
 import pytest
 
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
-from sample_app.lab.namespace import PATIENCE_S
-from sample_app.lab.postgres import LEAST_VERSION, binaries
+from sample_app.lab.namespace import TIMEOUT_S
+from sample_app.lab.postgres import MIN_VERSION, binaries
 from tests.bench.contents import differing
 
 needs_postgres = pytest.mark.skipif(
-    binaries() is None, reason=f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)"
+    binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
 )
 _NUMBERS = itertools.count(1)
 _SELL = (
@@ -53,7 +53,7 @@ def in_order(lab: Lab) -> Gateway:
     return found
 
 
-def wait_until(done: Callable[[], bool], why: Callable[[], str] = lambda: "", timeout_s: float = PATIENCE_S) -> None:
+def wait_until(done: Callable[[], bool], why: Callable[[], str] = lambda: "", timeout_s: float = TIMEOUT_S) -> None:
     deadline = time.monotonic() + timeout_s
     while not done():
         assert time.monotonic() < deadline, f"not in time: {why()}"
@@ -108,7 +108,7 @@ class Writers:
     def __exit__(self, *_: object) -> None:
         self._ended.set()
         for thread in self._threads:
-            thread.join(PATIENCE_S)
+            thread.join(TIMEOUT_S)
 
     def _run(self) -> None:
         last = time.monotonic()

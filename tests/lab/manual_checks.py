@@ -17,9 +17,9 @@ def name(gateway: Gateway) -> str:
     return f"Gateway {gateway.name.upper()}"
 
 
-def sells(desk: Visitor, gateway: Gateway, note: str) -> bool:
+def sells(admin: Visitor, gateway: Gateway, note: str) -> bool:
     """Return whether a gateway has answered at the virtual IP that it has sold a voucher."""
-    page = desk.open("/vouchers")
+    page = admin.open("/vouchers")
     if page.status == 200:
         page = page.press("Create vouchers", count="1", note=note)
     return "1 vouchers created." in page.text and f"Served by {name(gateway)}" in page.text

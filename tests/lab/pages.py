@@ -13,7 +13,7 @@ from sample_app.lab import Namespace
 
 _VOID = {"area", "base", "br", "col", "embed", "hr", "img", "input", "link", "meta", "source", "track", "wbr"}
 #: An agent may be busy with a join meanwhile, s.
-_PATIENCE_S = 60
+_TIMEOUT_S = 60
 
 
 class Element:
@@ -150,7 +150,7 @@ class Visitor:
         url = urljoin(self._base, path)
         with self._machine.entered():
             try:
-                answer = self._opener.open(url, None if form is None else form.encode(), _PATIENCE_S)
+                answer = self._opener.open(url, None if form is None else form.encode(), _TIMEOUT_S)
             except urllib.error.HTTPError as error:
                 answer = error
             with answer:

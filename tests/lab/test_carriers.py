@@ -93,8 +93,8 @@ def test_a_carrier_that_changes_while_settings_come_into_force_is_known(
                 other = (VirtualIP(ip_interface("10.0.0.101/24"), "lan0"),)
                 loop.apply(replace(membership, settings=replace(SETTINGS, virtual_ips=other), revision=2))
             assert not during, "it has changed"
-            assert loop._session is not None
-            assert loop.call(lambda: loop._session.core.ports["lan0"].carrier) is (state == "up")  # type: ignore[union-attr]
+            assert loop._runtime is not None
+            assert loop.call(lambda: loop._runtime.core.ports["lan0"].carrier) is (state == "up")  # type: ignore[union-attr]
         finally:
             loop.end()
             thread.join(5)

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.decision.evidence import LEARNED_S
 from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
-from sample_app.lab.namespace import PATIENCE_S, Namespace
+from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
 from ..waiting import within
@@ -371,7 +371,7 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         return sent
 
     volley(1000)  # what is allocated once is no growth
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while any(key.startswith("conflict") for key in alarm_keys(lab.b)):  # of an earlier test, and over by itself
         assert time.monotonic() < deadline
         time.sleep(0.5)

@@ -15,7 +15,7 @@ import pytest
 
 from sample_app import demo
 from sample_app.lab import Lab
-from sample_app.lab.namespace import PATIENCE_S
+from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
 from sample_app.lab_page.bench import Bench, Refused
 from sample_app.lab_page.client import COLUMNS
@@ -51,7 +51,7 @@ def bench() -> Iterator[Bench]:
             yield bench
 
 
-def wait(bench: Bench, true: Callable[[dict[str, Any]], bool], timeout_s: float = PATIENCE_S) -> dict[str, Any]:
+def wait(bench: Bench, true: Callable[[dict[str, Any]], bool], timeout_s: float = TIMEOUT_S) -> dict[str, Any]:
     deadline = time.monotonic() + timeout_s
     while True:
         seen = bench.snapshot()

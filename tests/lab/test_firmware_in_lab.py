@@ -16,7 +16,7 @@ import pytest
 from sample_app.firmware.network import STATED_FILE, Port, ports_from_ip, save_settings
 from sample_app.forward import Forwarder, Target
 from sample_app.lab import Gateway, Lab
-from sample_app.lab.namespace import PATIENCE_S
+from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import AGENT_UID, GROUP, WEB_UID
 from sample_app.machines import APP, NETWORK_UID, Machines
 
@@ -37,7 +37,7 @@ def own(gateway: Gateway, port: str) -> set[str]:
     return set(ports(gateway)[port].own)
 
 
-def wait_until(true: Callable[[], bool], timeout_s: float = PATIENCE_S) -> None:
+def wait_until(true: Callable[[], bool], timeout_s: float = TIMEOUT_S) -> None:
     deadline = time.monotonic() + timeout_s
     while not true():
         assert time.monotonic() < deadline, "not in time"

@@ -10,12 +10,12 @@ import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import Gateway, Lab
-from sample_app.lab.postgres import LEAST_VERSION, binaries
+from sample_app.lab.postgres import MIN_VERSION, binaries
 
 from .test_data import connect
 
 pytestmark = pytest.mark.skipif(
-    binaries() is None, reason=f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)"
+    binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
 )
 
 

@@ -64,10 +64,10 @@ def test_the_cluster_module_creates_a_high_available_redundant_system(pair: Pair
     """The cluster module creates a high available redundant system from two standalone HSMX gateways."""
     assert pair.forming.alone == {"a": "standalone", "b": "standalone"}
     active, passive = pair.both()
-    desk = Visitor(pair.lab.client, VIRTUAL_IP)
-    wait_until(lambda: check.sells(desk, active, "before"))
+    admin = Visitor(pair.lab.client, VIRTUAL_IP)
+    wait_until(lambda: check.sells(admin, active, "before"))
     pair.lab.faults.power_off(active)
-    wait_until(lambda: check.sells(desk, passive, "after"))
+    wait_until(lambda: check.sells(admin, passive, "after"))
     pair.machines.power_on(active)
     assert pair.both() == (passive, active)
     for gateway in pair.both():
@@ -220,11 +220,11 @@ def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
     node so usually a virtual IP should be chosen on the network used to configure the gateway cluster."""
     offered = pair.forming.offered
     assert offered.value("vip0-port") == "lan0" and "because you reached this page at 10.0.0.1" in offered.text
-    desk = Visitor(pair.lab.client, VIRTUAL_IP)
+    admin = Visitor(pair.lab.client, VIRTUAL_IP)
     for look in (pair.both, pair.fail_over):
         active, passive = look()
         assert active.holds(VIRTUAL_IP) and not passive.holds(VIRTUAL_IP)
-        assert f"Served by {name(active)}" in desk.open("/").text
+        assert f"Served by {name(active)}" in admin.open("/").text
 
 
 def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:

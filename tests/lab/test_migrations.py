@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from sample_app.lab import CommandFailed, Gateway, Lab, form, wait_for_roles
-from sample_app.lab.postgres import LEAST_VERSION, binaries
+from sample_app.lab.postgres import MIN_VERSION, binaries
 
 from ..migrations import Migrations
 from .test_data import Writers, connect, sell, synchronous, vouchers, wait_until, writable
 
 pytestmark = pytest.mark.skipif(
-    binaries() is None, reason=f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)"
+    binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
 )
 SIZE = 'op.add_column("voucher", sa.Column("size", sa.Integer(), server_default="7", nullable=False))'
 COLOUR = 'op.add_column("voucher", sa.Column("colour", sa.Text()))'

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.linux.netlink import MonitorSocket, RequestSocket
 from flask_hsmx_cluster.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
 from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
 from sample_app.lab import Gateway, Lab, Pinger, neighbour
-from sample_app.lab.namespace import PATIENCE_S
+from sample_app.lab.namespace import TIMEOUT_S
 
 V4, V6 = "10.0.0.100", "fd00:0:0:1::100"
 
@@ -55,7 +55,7 @@ def wire_of(port: Port) -> Iterator[PortSocket]:
         wire.close()
 
 
-def wait(condition: object, within_s: float = PATIENCE_S) -> bool:
+def wait(condition: object, within_s: float = TIMEOUT_S) -> bool:
     end = time.monotonic() + within_s
     while time.monotonic() < end:
         if condition():  # type: ignore[operator]

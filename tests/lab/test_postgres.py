@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from sample_app.lab import Gateway, Lab
-from sample_app.lab.postgres import LEAST_VERSION, PostgresServer, binaries
+from sample_app.lab.postgres import MIN_VERSION, PostgresServer, binaries
 
-pytestmark = pytest.mark.skipif(binaries() is None, reason=f"PostgreSQL {LEAST_VERSION} or newer is not installed")
+pytestmark = pytest.mark.skipif(binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed")
 
 
 def boot_id(server: PostgresServer) -> str:

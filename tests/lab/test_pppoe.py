@@ -15,7 +15,7 @@ import pytest
 
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
-from sample_app.lab.namespace import PATIENCE_S
+from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.pppoe_watch import PPPoEWatch
 
 USER, PASSWORD = "hotel@provider.example", 'a "secret" \\ #1'
@@ -60,7 +60,7 @@ def has_session(gateway: Gateway) -> bool:
     return "peer 10.60.0.1" in gateway.namespace.run("ip", "-4", "addr")
 
 
-def wait(condition: Callable[[], bool], what: str, within_s: float = PATIENCE_S) -> None:
+def wait(condition: Callable[[], bool], what: str, within_s: float = TIMEOUT_S) -> None:
     end = time.monotonic() + within_s
     while not condition():
         assert time.monotonic() < end, what

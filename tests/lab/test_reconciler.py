@@ -14,7 +14,7 @@ from flask_hsmx_cluster.heartbeat.devices import mac_of, ports_now
 from flask_hsmx_cluster.heartbeat.reconciler import Reconciler
 from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
 from flask_hsmx_cluster.linux.netlink import KernelRoute, RequestSocket
-from flask_hsmx_cluster.linux.ping import EchoSocket, Question
+from flask_hsmx_cluster.linux.ping import EchoRequest, EchoSocket
 from flask_hsmx_cluster.linux.ports import prepare_port
 from sample_app.lab import Lab
 
@@ -33,8 +33,8 @@ class Machine:
         self.port = next(port for port in ports_now() if port.name == "guests")
         shared = [placed(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
         self.lease = AddressLease(self.requests, shared, 600)
-        clerk = SimpleNamespace(record=lambda *event: self.events.append(event))
-        self.reconciler = Reconciler(self.requests, self.lease, clerk)
+        writer = SimpleNamespace(record=lambda *event: self.events.append(event))
+        self.reconciler = Reconciler(self.requests, self.lease, writer)
 
     def addresses(self, port="guests"):
         (found,) = json.loads(self.run("ip", "-j", "addr", "show", port))
@@ -146,6 +146,6 @@ def test_a_ping_or_the_portal_answers_without_the_askers_kernel(lab: Lab, source
     for namespace in (lab.b.namespace, lab.client):
         with namespace.entered():
             macs += [mac_of(port) for port in ports_now() if port.name == "lan0"]
-    question = Question("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
+    question = EchoRequest("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
     with lab.b.namespace.entered(), closing(EchoSocket()) as echo:
         wait_until(lambda: echo.ask(question, insist=True) and echo.answers() == {question.target})

@@ -8,12 +8,12 @@ import pytest
 
 from sample_app.lab import AddressWatch, Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.forming import ends
-from sample_app.lab.postgres import LEAST_VERSION, binaries
+from sample_app.lab.postgres import MIN_VERSION, binaries
 
 from .test_data import connect, sell, synchronous, vouchers, wait_until
 
 pytestmark = pytest.mark.skipif(
-    binaries() is None, reason=f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)"
+    binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
 )
 WAIT_S = 12
 

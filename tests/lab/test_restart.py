@@ -17,7 +17,7 @@ from flask_hsmx_cluster.decision.graceful_restart import RESTART_S
 from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger
 from sample_app.lab.forming import ends
-from sample_app.lab.namespace import PATIENCE_S
+from sample_app.lab.namespace import TIMEOUT_S
 
 from .hotel import Writers, connect, hotel, in_order, needs_postgres, sell, vouchers, wait_until
 
@@ -43,7 +43,7 @@ def service_manager(gateway: Gateway) -> Iterator[None]:
     thread = threading.Thread(target=start, daemon=True)
     thread.start()
     yield
-    thread.join(PATIENCE_S)
+    thread.join(TIMEOUT_S)
     gateway.wait_until_ready()
 
 
@@ -103,7 +103,7 @@ def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab
     thread = next(int(one.name) for one in Path(f"/proc/{agent.pid}/task").iterdir() if int(one.name) != agent.pid)
     with service_manager(passive):
         assert ctypes.CDLL(None).tgkill(agent.pid, thread, signal.SIGTERM) == 0
-        agent.wait(PATIENCE_S)
+        agent.wait(TIMEOUT_S)
     in_order(lab)
 
 
@@ -114,7 +114,7 @@ def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_sai
     with AddressWatch(lab.a.namespace, lab.b.namespace) as watch:
         at = time.monotonic()
         active.call("restart", within_s=5)
-        active.agent.wait(PATIENCE_S)
+        active.agent.wait(TIMEOUT_S)
         active.agent = None
         wait_until(lambda: passive.role() == "active", lambda: passive.log("agent")[-3000:])
         assert time.monotonic() - at > 5, "not before"

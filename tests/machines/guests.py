@@ -17,7 +17,7 @@ from tests.machines.site import Site
 from tests.waiting import within
 
 ANSWER_WITHIN_S = 2
-SELL_EVERY_S, UNANSWERED_SELL_EVERY_S = 0.05, 0.2  # a web app that is slow is not to get more and more to do
+SELL_INTERVAL_S, UNANSWERED_SELL_INTERVAL_S = 0.05, 0.2  # a web app that is slow is not to get more and more to do
 
 
 class Guests:
@@ -79,9 +79,9 @@ class Guests:
         return answer.headers["Set-Cookie"].partition(";")[0]
 
     def _sell_all_the_time(self) -> None:
-        while not self._closed.wait(SELL_EVERY_S):
+        while not self._closed.wait(SELL_INTERVAL_S):
             sale = self._tills.submit(self._sell, next(self._codes))
-            wait([sale], UNANSWERED_SELL_EVERY_S)
+            wait([sale], UNANSWERED_SELL_INTERVAL_S)
 
     def _sell(self, code: str) -> None:
         sent = time.monotonic()

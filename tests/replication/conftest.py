@@ -14,7 +14,7 @@ import pytest
 from psycopg import sql
 
 from flask_hsmx_cluster.replication.access import drop_access, set_access
-from sample_app.lab.postgres import LEAST_VERSION, READY, PostgresServer, binaries, free_port
+from sample_app.lab.postgres import MIN_VERSION, READY, PostgresServer, binaries, free_port
 
 from . import stock
 
@@ -26,7 +26,7 @@ DATABASE = OWNER = stock.DATABASE
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     if binaries() is None:
-        reason = f"PostgreSQL {LEAST_VERSION} or newer is not installed (Debian: postgresql)"
+        reason = f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
         for item in items:
             if _HERE in item.path.parents:
                 item.add_marker(pytest.mark.skip(reason=reason))

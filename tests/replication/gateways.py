@@ -89,14 +89,14 @@ class TwoGateways:
             own.execute(tables)
             make_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
-            self.scope = scope = table_checks.present(own.connection, declared)
+            self.scope = scope = table_checks.present_scope(own.connection, declared)
             subscriptions.publish(own.connection, scope)
             for statement in mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())
             subscriptions.make_slots(own.connection, scope, other.id)
         subscriptions.subscribe(self.b.connection, self.conninfo(self.a), scope, self.b.id)
-        publications = sum(subscriptions.TAKES.values(), ())
-        subscriptions.note(self.b.connection, shared_tables(self.a.connection, publications).values())
+        publications = sum(subscriptions.PUBLICATIONS_OF.values(), ())
+        subscriptions.record_followed(self.b.connection, shared_tables(self.a.connection, publications).values())
 
     def close(self) -> None:
         self.a.connection.close()

@@ -58,7 +58,7 @@ class Hosted(TwoGateways):
     def renew(self, declared: Scope) -> None:
         """Do what both agents do when their checks have found a migration."""
         for gateway in (self.a, self.b):
-            self.scope = table_checks.present(gateway.connection, declared)
+            self.scope = table_checks.present_scope(gateway.connection, declared)
             subscriptions.publish(gateway.connection, self.scope)
             write_fence.arm(gateway.connection, self.scope)
             access.grant_shared(gateway.connection)

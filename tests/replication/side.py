@@ -20,7 +20,7 @@ from .conftest import BY_PASSWORD, FOLLOWER, PASSWORD
 
 NODE_IDS = ("a" * 32, "b" * 32)
 #: What is waited for here happens within a second; on a machine under load, within this time, s.
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
 def boot_time_s() -> float:
@@ -28,11 +28,11 @@ def boot_time_s() -> float:
 
 
 def wait_until(happened: Callable[[], object]) -> None:
-    """Wait for something; an error if it does not happen within :data:`PATIENCE_S`."""
-    deadline = time.monotonic() + PATIENCE_S
+    """Wait for something; an error if it does not happen within :data:`TIMEOUT_S`."""
+    deadline = time.monotonic() + TIMEOUT_S
     while not happened():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{happened} after {PATIENCE_S:.0f} s")
+            raise TimeoutError(f"{happened} after {TIMEOUT_S:.0f} s")
         time.sleep(0.005)
 
 
@@ -120,5 +120,5 @@ class Side:
 
     def wait_for(self, active: Side) -> None:
         """Wait until everything that the active one has written is applied here."""
-        if not promotion.confirmed(active.connection, active.slot, PATIENCE_S):
+        if not promotion.confirmed(active.connection, active.slot, TIMEOUT_S):
             raise TimeoutError("not confirmed")

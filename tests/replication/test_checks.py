@@ -116,18 +116,18 @@ def test_only_a_workers_failure_is_taken_from_the_log() -> None:
         "2026-01-01 [7] DETAIL:  Key (id)=(1) already exists.\n"
         '2026-01-01 [7] CONTEXT:  processing remote data for replication origin "pg_16400" during "INSERT"\n'
     )
-    assert checks.failure_in(other) == ""
-    assert checks.failure_in(worker + other) == 'duplicate key value violates unique constraint "x"'
+    assert checks.last_apply_error(other) == ""
+    assert checks.last_apply_error(worker + other) == 'duplicate key value violates unique constraint "x"'
 
 
 def test_a_rows_text_in_the_log_neither_hides_the_reason_nor_stops_the_replicator() -> None:
     """A guest's text of many lines stands in DETAIL; a pattern that tries its ways through it would never end."""
     row = "\tHINT: HINT: DETAIL: CONTEXT:\n" * 500
     log = f"[6] ERROR:  null value in column \x1b[2J\"x\"\n[6] DETAIL:  Failing row contains (1, HINT: HINT:\n{row}"
-    assert checks.failure_in(f"{log}[7] LOG:  checkpoint starting\n") == ""
-    assert checks.failure_in(f"{log}x\n" + "HINT: HINT:\n" * 500) == ""
+    assert checks.last_apply_error(f"{log}[7] LOG:  checkpoint starting\n") == ""
+    assert checks.last_apply_error(f"{log}x\n" + "HINT: HINT:\n" * 500) == ""
     worker = '[6] CONTEXT:  processing remote data for replication origin "pg_16400" during "INSERT"\n'
-    assert checks.failure_in(log + worker) == 'null value in column [2J"x"'
+    assert checks.last_apply_error(log + worker) == 'null value in column [2J"x"'
 
 
 # -- new tables ------------------------------------------------------------------------------------------------------
@@ -189,28 +189,28 @@ def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGatew
 
 def test_a_declared_table_that_a_migration_makes_later(gateways: TwoGateways) -> None:
     here = gateways.b
-    there = table_checks.present(here.connection, MORE)
+    there = table_checks.present_scope(here.connection, MORE)
     assert there == SCOPE
     result = looked(here, there, MORE)
     assert "table_missing" in keys(result.findings)
     write_fence.arm(here.connection, there)
     assert not looked(here, there, MORE).renew
     here.execute(BILL)
-    assert looked(here, there, MORE).renew and table_checks.present(here.connection, MORE) == MORE
+    assert looked(here, there, MORE).renew and table_checks.present_scope(here.connection, MORE) == MORE
 
 
 def test_a_declared_column_that_a_migration_makes_later(gateways: TwoGateways) -> None:
     declared = Scope(tuple(
         replace(table, columns=("id", "name", "born")) if table.table == "guest" else table for table in SCOPE.tables
     ))
-    there = table_checks.present(gateways.b.connection, declared)
+    there = table_checks.present_scope(gateways.b.connection, declared)
     assert there == SCOPE
     assert "column_missing" in keys(looked(gateways.b, there, declared).findings)
 
 
 def test_a_key_column_that_is_missing_is_not_passed_over(gateways: TwoGateways) -> None:
     wrong = Scope((TableScope("public", "guest", "shared", columns=("id", "name", "born"), key=("born",)),))
-    assert table_checks.present(gateways.b.connection, wrong) == wrong
+    assert table_checks.present_scope(gateways.b.connection, wrong) == wrong
 
 
 # -- looked at again and again ---------------------------------------------------------------------------------------
@@ -371,6 +371,8 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         replicator.configure(setup, keep_lease=True)
         state = checked()
         assert not state["renew"] and "table_missing" not in {finding["key"] for finding in state["findings"]}
-        assert {one.table for one in published(connection, subscriptions.TAKES["hsmx_cluster_bulk"])} == {"bill"}
+        assert {one.table for one in published(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])} == {
+            "bill"
+        }
         assert checks.unguarded(connection, declared) == []
         replicator.close()

@@ -170,7 +170,7 @@ def test_a_time_outside_the_calendar_and_an_unknown_table_are_refused() -> None:
 
 
 def test_a_stream_describes_a_bounded_number_of_tables(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pgoutput, "MOST_RELATIONS", 2)
+    monkeypatch.setattr(pgoutput, "MAX_RELATIONS", 2)
     decoder = Decoder()
     for number in (1, 2, 2):
         decoder.decode(relation_bytes(Relation(number, "s", "t", "d", ())))

@@ -23,7 +23,7 @@ from sample_app.lab.postgres import PostgresServer
 from .conftest import Pair
 
 DAY = datetime(2026, 5, 31)
-PATIENCE_S = 20
+TIMEOUT_S = 20
 
 
 def publish(connection: psycopg.Connection[Any], scope: Scope) -> None:
@@ -78,7 +78,7 @@ def replicating(pair: Pair) -> Iterator[tuple[psycopg.Connection[Any], psycopg.C
 
 def until(connection: psycopg.Connection[Any], query: str, row: tuple[Any, ...]) -> None:
     """Wait until a query gives this row."""
-    end = time.monotonic() + PATIENCE_S
+    end = time.monotonic() + TIMEOUT_S
     while (found := connection.execute(query).fetchone()) != row:
         if time.monotonic() > end:
             pytest.fail(f"{query}: {found} instead of {row}")

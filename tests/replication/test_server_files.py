@@ -53,7 +53,7 @@ def test_server_files(ready: Ready) -> None:
             with pytest.raises(RequestRefused):
                 connections.write_file(connection, bad, b"")
         with pytest.raises(RequestRefused, match="larger"):
-            connections.write_file(connection, path, bytes(connections.MAX_BYTES + 1))
+            connections.write_file(connection, path, bytes(connections.MAX_FILE_BYTES + 1))
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])

@@ -56,7 +56,7 @@ def test_each_difference_is_found(two: TwoGateways, chunk: int) -> None:
 
 
 def test_many_differences_are_bounded(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verify_module, "MOST_KEYS", 10)
+    monkeypatch.setattr(verify_module, "MAX_KEYS", 10)
     two.b.execute("UPDATE voucher SET minutes = -1")
     (voucher,) = (table for table in two.verify(two.a, two.b, chunk=20).tables if table.table == "voucher")
     assert len(voucher.differing) == 10 and voucher.incomplete and not voucher.equal
@@ -104,7 +104,7 @@ def test_a_passive_gateway_that_does_not_stream_is_waited_for_or_said_to_catch_u
     """Its slots are idle then. That was taken for "has everything", and the data for different."""
     two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     two.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
-    monkeypatch.setattr(verify_module, "APPLY_MOST_S", 0.2)
+    monkeypatch.setattr(verify_module, "MAX_APPLY_S", 0.2)
     with pytest.raises(ClusterError, match=r"still catching up: it lacks \d+ bytes"):
         two.verify(two.a, two.b)
     monkeypatch.undo()

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 WORDS = {"promote": "PromoteData", "yield": "YieldData", "demote": "DemoteData", "set_synchronous": "SetSynchronous",
          "keep": "KeepData"}  # fmt: skip
 #: The replicator looks at its follower this often, and a broken stream is made again this often, s.
-LOOK_EVERY_S = 0.25
+LOOK_INTERVAL_S = 0.25
 #: The agent asks at each so many of these looks whether its PostgreSQL answers.
 LOOKS_OF_THE_AGENT = 4
 #: A commit is with the other gateway after this time, s.
@@ -161,7 +161,7 @@ class Replication:
         self.missed: list[tuple[float, str, set[int]]] = []
         self.writes = 0
         self._looks = 0
-        world.at(LOOK_EVERY_S, self._look)
+        world.at(LOOK_INTERVAL_S, self._look)
 
     def write(self, machine: Machine, _guest: int) -> None:
         """A client commits on the gateway that it reaches."""
@@ -234,7 +234,7 @@ class Replication:
     def _look(self) -> None:
         """The passive gateway's replicator follows, or rejoins; the active one's tells how its follower does."""
         world = self.world
-        world.at(LOOK_EVERY_S, self._look)
+        world.at(LOOK_INTERVAL_S, self._look)
         self._looks += 1
         for machine in world.machines.values():
             if self._looks % LOOKS_OF_THE_AGENT == 0:

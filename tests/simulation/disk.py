@@ -55,7 +55,7 @@ class NodeStore:
         self._write()
 
 
-class SimulatedClerk:
+class SimulatedWriter:
     """Writes later, one job after the other. What waits when the agent ends is lost.
 
     :param delay_s: what a write takes.
@@ -63,7 +63,7 @@ class SimulatedClerk:
 
     def __init__(self, machine: Machine, delay_s: float = 0.01) -> None:
         self.machine, self.delay_s = machine, delay_s
-        self.ledger = NodeStore()
+        self.store = NodeStore()
         self.dropped = self.reserved = 0
         self._kept: dict[str, Callable[[], Any]] = {}
         self._jobs: deque[Callable[[], Any]] = deque()

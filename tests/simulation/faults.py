@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.graceful_restart import RESTART_LEAST_S
+from flask_hsmx_cluster.decision.graceful_restart import MIN_RESTART_S
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Timing
 
 from . import operators
@@ -105,13 +105,13 @@ def start_again(world: World, fault: Fault) -> None:
         world.at(0.1, start_again, world, fault)
         return
     machine.trap = None
-    if machine.powered and machine.member and machine.session is None:
+    if machine.powered and machine.member and machine.runtime is None:
         world.start(fault.who, machine_boot=False)
 
 
 def _crash_between(world: World, fault: Fault) -> None:
     machine = world.machines[fault.who]
-    if machine.session is not None and not machine.standing_still:
+    if machine.runtime is not None and not machine.standing_still:
         machine.crash_at_effect(int(fault.how))
 
 
@@ -126,7 +126,7 @@ def _thaw(world: World, fault: Fault) -> None:
 def _freeze_between(world: World, fault: Fault) -> None:
     """The agent stands still in the midst of a turn, between two effects."""
     machine = world.machines[fault.who]
-    if machine.session is not None and not machine.standing_still:
+    if machine.runtime is not None and not machine.standing_still:
         machine.at_effect(int(fault.how), lambda: machine.stand_still(fault.lasts))
 
 
@@ -455,7 +455,7 @@ KINDS: dict[str, Kind] = {
     "leave_and_join": Kind(operators.leave, operators.join, _lasting(0.5, 5), 1),
     "agent_stop": Kind(operators.stop_agent, start_again, _lasting(0.1, 4)),
     "agent_restart": Kind(operators.restart_agent, start_again,
-                          _lasting(0.3, 7, how=lambda d: d.uniform(RESTART_LEAST_S, 6)), 3),
+                          _lasting(0.3, 7, how=lambda d: d.uniform(MIN_RESTART_S, 6)), 3),
     "parting": Kind(_of_arbiter(_part), _of_arbiter(_unpart),
                     _lasting(0.1, 40, which=lambda d: d.choice(["", "carriers"])), 35),
     "arbiter_away": Kind(_of_arbiter(_arbiter_away), _of_arbiter(_arbiter_back),

@@ -11,7 +11,7 @@ from typing import Any
 
 from flask_hsmx_cluster.decision import bounds, events
 from flask_hsmx_cluster.decision.active import GRANTED_WORDS
-from flask_hsmx_cluster.decision.arbiter import ANSWER_MOST_S
+from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
 from flask_hsmx_cluster.decision.passive import FORGEABLE
 from flask_hsmx_cluster.heartbeat.worker_clients import KEPT_LONGER_S
@@ -26,7 +26,7 @@ from .single_fault import MOVES_ALWAYS, STATED, nothing_to, parts, single_fault
 from .world import World
 
 #: A fault short of a parting of the two may cause two gateways on the address for this long, s.
-TWO_MOST_S = 0.05
+MAX_TWO_S = 0.05
 #: Guests look anew after 5 s without an answer, once a second.
 GUEST_WAITS_S = 8.0
 #: A pair in which the preferred gateway gets the role back is whole again so much later, s.
@@ -35,7 +35,7 @@ RETURNED_S = 5.0
 
 def two_after_parting_s(timing: Timing) -> float:
     """Return how long two may hold an address once they hear each other again, s: one heartbeat, one more if lost."""
-    return 2 * timing.interval_s + TWO_MOST_S
+    return 2 * timing.interval_s + MAX_TWO_S
 
 
 def two_arbitrated_s(timing: Timing) -> float:
@@ -43,7 +43,7 @@ def two_arbitrated_s(timing: Timing) -> float:
 
     One must notice that it is not heard, have an earlier question behind it, and ask.
     """
-    return timing.proof_s / 2 + VAIN_S + ANSWER_MOST_S + TWO_MOST_S
+    return timing.proof_s / 2 + VAIN_S + MAX_ANSWER_S + MAX_TWO_S
 
 
 def one_arbitrated_s(timing: Timing, data: bool) -> float:
@@ -77,7 +77,7 @@ class Invariant:
 
 INVARIANTS: tuple[Invariant, ...] = (
     Invariant("two_holders", "No address is answered by two gateways that can hear each other.", "50 ms",
-              lambda _timing, _data: TWO_MOST_S),
+              lambda _timing, _data: MAX_TWO_S),
     Invariant("two_after_parting",
               "Two that were parted (no datagram passed in one direction, or one machine stood still) and both served "
               "are one again once they hear each other.", "two heartbeats and 50 ms",
@@ -86,7 +86,7 @@ INVARIANTS: tuple[Invariant, ...] = (
               "Where an agent is dead, and the other one could not see its port, or it, or only answers that could be "
               "forged, when it claimed, or settings gave it the address later, the kernel ends its lease.",
               "a lease, the kernel's delay, and 50 ms",
-              lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + TWO_MOST_S),
+              lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + MAX_TWO_S),
     Invariant("two_required",
               "Where an arbiter is required, no address is answered by two gateways, parted or not.", "never",
               lambda _timing, _data: 0.0),
@@ -237,7 +237,7 @@ class Checks:
         )
         if two and self._two_since is None:
             self._two_since = now
-            world.at(TWO_MOST_S + 0.001, self._look_at_two, now)
+            world.at(MAX_TWO_S + 0.001, self._look_at_two, now)
         elif not two and self._two_since is not None:
             self._look_at_two(self._two_since)
             key = "two" if self._two_since >= self._free_at else "two_parted"
@@ -260,7 +260,7 @@ class Checks:
         Its agent is dead or stands still. The lease ends that.
         """
         ends = [
-            one.leased_at + one.leased_for_s + latest_s(one.leased_for_s) + TWO_MOST_S
+            one.leased_at + one.leased_for_s + latest_s(one.leased_for_s) + MAX_TWO_S
             for one in self.world.machines.values() if not self._attended(one) or self._left_behind(one)
         ]  # fmt: skip
         unseen = self._out_of_sight or any(map(self._moved_in, self.world.machines.values()))
@@ -288,7 +288,7 @@ class Checks:
 
     @staticmethod
     def _attended(machine: Machine) -> bool:
-        return machine.session is not None and not machine.frozen and not machine.standing_still
+        return machine.runtime is not None and not machine.frozen and not machine.standing_still
 
     def _look_at_two(self, since: float) -> None:
         """Two answer: is that longer than it may be?"""
@@ -299,7 +299,7 @@ class Checks:
             if now - max(since, self._free_at) > 1e-6:
                 self.violate("two_required", f"both have answered for {now - since:.3f} s")
             else:
-                self.world.at(max(self._free_at - now, 0.0) + TWO_MOST_S, self._look_at_two, since)
+                self.world.at(max(self._free_at - now, 0.0) + MAX_TWO_S, self._look_at_two, since)
             return
         unattended_until = self._unattended_until()
         if unattended_until is not None and now < unattended_until:
@@ -313,12 +313,12 @@ class Checks:
             self.violate("two_unattended", f"both have answered for {now - since:.3f} s")
         elif now < self._free_at:
             self.world.at(self._free_at - now + 1e-6, self._look_at_two, since)
-        elif now - max(since, self._free_at) > TWO_MOST_S:
+        elif now - max(since, self._free_at) > MAX_TWO_S:
             self.violate("two_holders", f"both have answered for {now - since:.3f} s")
         elif since < self._free_at:
             self.violate("two_after_parting", f"both still answer {two_after_parting_s(self.world.timing):.3f} s after")
         else:
-            self.world.at(TWO_MOST_S, self._look_at_two, since)
+            self.world.at(MAX_TWO_S, self._look_at_two, since)
 
     def _look_at_two_parted(self, since: float) -> None:
         """Two that hear nothing of each other serve: has the arbiter had the time to end that?"""

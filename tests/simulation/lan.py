@@ -25,7 +25,7 @@ ELSEWHERE_MAC = b"\xcc\0\0\0\0\1"
 #: A frame takes this long, s.
 FRAME_S = 0.0005
 #: A guest does something this often, and believes in what it knows this long without an answer, s.
-GUEST_EVERY_S, GUEST_BELIEVES_S = 1.0, 5.0
+GUEST_INTERVAL_S, GUEST_BELIEVES_S = 1.0, 5.0
 #: A guest keeps a neighbour this long without looking again, s.
 CACHE_S = 30.0
 
@@ -95,7 +95,7 @@ class Guest:
     def live(self) -> None:
         """Be heard, look for the gateway, write."""
         world = self.world
-        world.at(GUEST_EVERY_S, self.live)
+        world.at(GUEST_INTERVAL_S, self.live)
         if not world.strangers:
             return
         world.lan.broadcast(OtherFrame(self.mac))
@@ -131,7 +131,7 @@ class Lan:
         self.forged_until = float("-inf")  #: until then a guest answers each question in the other gateway's name
         self.guests = [Guest(world, index) for index in range(guests)]
         for index, guest in enumerate(self.guests):
-            world.at(GUEST_EVERY_S * (index + 1) / guests, guest.live)
+            world.at(GUEST_INTERVAL_S * (index + 1) / guests, guest.live)
 
     def trunk(self) -> None:
         """Put other VLANs on both cables from now on. The shipped socket filter decides what the agents hear of it."""
@@ -139,7 +139,7 @@ class Lan:
             for machine in self.world.machines.values():
                 if self.hears(machine) or (machine.name in self.tagged_only and machine.carrier["lan0"]):
                     self.world.at(FRAME_S, machine.sees, frame)
-        self.world.at(GUEST_EVERY_S / 2, self.trunk)
+        self.world.at(GUEST_INTERVAL_S / 2, self.trunk)
 
     def leave(self, machine: Machine) -> None:
         """Put a gateway's port into another VLAN, until ``lan_up`` says that it is back. Somebody is heard there."""
@@ -150,7 +150,7 @@ class Lan:
         if not self.world.lan_up[machine.name]:
             if machine.carrier["lan0"]:
                 machine.sees(OtherFrame(ELSEWHERE_MAC))
-            self.world.at(GUEST_EVERY_S / 2, self._heard_elsewhere, machine)
+            self.world.at(GUEST_INTERVAL_S / 2, self._heard_elsewhere, machine)
 
     def reaches(self, machine: Machine) -> bool:
         """Return whether frames pass between a gateway's port and the guests."""

@@ -31,7 +31,7 @@ from flask_hsmx_cluster.linux.packet_socket import Frame
 
 from .clocks import Clocks
 from .database import Database
-from .disk import SimulatedClerk
+from .disk import SimulatedWriter
 from .kernel import latest_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
 from .lease import SimulatedLease
@@ -123,12 +123,12 @@ class Machine:
         self.began_at = float("-inf")  #: when its last reign began
         self.changed_at = float("-inf")  #: when it took another address than it had before
         self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
-        self.clerk = SimulatedClerk(self)
+        self.writer = SimulatedWriter(self)
         self.reigns = SimulatedReignMemory(self)
-        self.keeper = FreshnessTracker(self.clerk)  # type: ignore[arg-type]
+        self.keeper = FreshnessTracker(self.writer)  # type: ignore[arg-type]
         self.database = Database(self)
         self.followers = Followers(self)
-        self.session: SimulatedSession | None = None
+        self.runtime: SimulatedSession | None = None
         self.trap: Callable[[], None] | None = None  #: called at each effect: crash or stand still here
         self.standing_still = False  #: in the midst of a turn
         self.back_at = 0.0  #: when its agent has started, or gone on from there, last
@@ -149,7 +149,7 @@ class Machine:
 
     @property
     def core(self) -> Core | None:
-        return self.session.core if self.session else None
+        return self.runtime.core if self.runtime else None
 
     # The agent --------------------------------------------------------------------------------------------
 
@@ -160,7 +160,7 @@ class Machine:
         with self.clocks:
             world, now = self.world, self.clocks.boot_s()
             plan = world.plan(self.name)
-            terms = stock_terms(self.clerk, world.dice.randrange)  # type: ignore[arg-type]
+            terms = stock_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
             left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
             start = start_of(
                 plan.node, terms, self.reigns.recall(plan.node, CLUSTER), left_s, world.timing.boot_hold_s,
@@ -170,7 +170,7 @@ class Machine:
             self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
-                self._guarded(lambda session: session.start_clean())
+                self._guarded(lambda runtime: runtime.start_clean())
             self._slow_at = self._due = now
         self.turn()
 
@@ -185,34 +185,34 @@ class Machine:
         self.wire.path = next(iter(ethernet.values()), SimulatedPath(self, "", 16, "lan0", world.no_wire))
         self.database.shared = world.data
         address = plan.addresses[0]
-        kept = bool(self.session) and self.session is not None and self.session.lease._held
+        kept = bool(self.runtime) and self.runtime is not None and self.runtime.lease._held
         lease = SimulatedLease(self, address)
         lease._held = kept
         anything: dict[str, Any] = {
-            "membership": self._membership(), "requests": self, "clerk": self.clerk, "reigns": self.reigns,
+            "membership": self._membership(), "requests": self, "writer": self.writer, "reigns": self.reigns,
             "lease": lease, "udp": udp, "ethernet": ethernet,
             "watched": {"lan0": WatchedPort("lan0", DEVICE, self.mac, self.wire, frozenset({address}),  # type: ignore[arg-type]
                                             frozenset({address}))},
             "announcer": Announcer(self.wire), **self._hands(),
         }  # fmt: skip
-        self.session = SimulatedSession(
+        self.runtime = SimulatedSession(
             core=core, codec=codec, link_index={"lan0": DEVICE},
             references=frozenset({REFERENCE} if world.references else ()),
             ended=self.handovers.append, hear_additions=lambda _on: None, **anything,
         )  # fmt: skip
-        self.session.machine = self
+        self.runtime.machine = self
         for path in udp.values():
-            path.reader = _Reader(self.session.receive_udp, path)
-        self._port_reader = self.wire.path.reader = _Reader(self.session.receive_frames, self.session.watched["lan0"])
+            path.reader = _Reader(self.runtime.receive_udp, path)
+        self._port_reader = self.wire.path.reader = _Reader(self.runtime.receive_frames, self.runtime.watched["lan0"])
         self._ready.clear()
-        self.session.set_frames({"lan0": frames_of(self.mac, address, world.references)})
+        self.runtime.set_frames({"lan0": frames_of(self.mac, address, world.references)})
         for port in sorted({"lan0"} | {path.port for path in plan.paths if path.name in names}):
-            self._guarded(lambda session, port=port: session.tell(events.Carrier(port, self.carrier[port])))  # type: ignore[misc]
+            self._guarded(lambda runtime, port=port: runtime.tell(events.Carrier(port, self.carrier[port])))  # type: ignore[misc]
         world.watch()
 
     def _hands(self) -> dict[str, Any]:
         """Return the agent's hands on other processes, which it keeps when settings change."""
-        world, old = self.world, self.session
+        world, old = self.world, self.runtime
         if old is not None:
             return {"database": old.database, "services": old.services, "arbiter": old.arbiter}
         services: Any = ServicesClient(self.followers if world.services else None, lambda *_words: None)  # type: ignore[arg-type]
@@ -222,57 +222,57 @@ class Machine:
 
     def end_agent(self) -> None:
         """The agent's processes are gone, at once; what they had not yet written is lost."""
-        self.session, self.trap = None, None
+        self.runtime, self.trap = None, None
         self.standing_still = False
         self._ready.clear()
-        self.clerk.lose()
+        self.writer.lose()
         self.followers.end()
         self.database.inbox.clear()
         self.world.watch()
 
     def turn(self) -> None:
         """Let the agent take a turn, if it can."""
-        session = self.session
-        if session is None or self.frozen or self.paused or self.standing_still or not self.powered:
+        runtime = self.runtime
+        if runtime is None or self.frozen or self.paused or self.standing_still or not self.powered:
             return
         clocks = self.clocks
         clocks.__enter__()
         try:
             now = clocks.reading_s
             ready, self._ready = self._ready, {}
-            take_turn(session, self._due, now, ready)
+            take_turn(runtime, self._due, now, ready)
             for reader in ready:
                 self._look_again(reader)
-            if self.session is session and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
+            if self.runtime is runtime and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
                 self._slow_at = now + SLOW_TICK_S
-                session.slow_tick(now)
+                runtime.slow_tick(now)
                 if self.pings:
-                    self.pings.tick(session, now)
-                self.keeper.tick(session.core, degraded_since(session.core), now)
+                    self.pings.tick(runtime, now)
+                self.keeper.tick(runtime.core, degraded_since(runtime.core), now)
         except Crash:
-            if self.session is session:
+            if self.runtime is runtime:
                 self.end_agent()
         finally:
             clocks.__exit__()
         self.arm()
 
     def tell(self, event: events.Event) -> None:
-        self._within(lambda session: session.tell(event))
+        self._within(lambda runtime: runtime.tell(event))
 
     def perform(self, effects: list[events.Effect]) -> None:
-        self._within(lambda session: session.perform(effects))
+        self._within(lambda runtime: runtime.perform(effects))
 
     def arm(self) -> None:
         """Have the next turn come when it is due."""
-        session = self.session
-        if session is None:
+        runtime = self.runtime
+        if runtime is None:
             return
         if self.frozen or self.paused or self.standing_still:
             return  # what was due stays due
-        if session.core.restart.over:  # all is said, and the process ends
+        if runtime.core.restart.over:  # all is said, and the process ends
             self.end_agent()
             return
-        self._due = min(session.deadline(), self._slow_at)
+        self._due = min(runtime.deadline(), self._slow_at)
         now = self.world.now
         at = max(self.clocks.true_s(min(self._due, self.clocks.boot_s() + LONGEST_SLEEP_S)), now) + WAKES_LATE_S
         if at < self._timer_at:
@@ -281,9 +281,9 @@ class Machine:
 
     def stand_still(self, seconds: float) -> None:
         """In the midst of a turn: time passes for everybody else."""
-        session, self.standing_still = self.session, True
+        runtime, self.standing_still = self.runtime, True
         self.world.run(seconds)
-        if self.session is not session:
+        if self.runtime is not runtime:
             raise Crash
         self.standing_still, self.back_at = False, self.world.now
         self.clocks.read()
@@ -312,14 +312,14 @@ class Machine:
 
     def arrives(self, path: str, data: bytes) -> None:
         found = self.paths.get(path)
-        if found is None or self.session is None or not self.powered or len(found.inbox) >= SOCKET_HOLDS:
+        if found is None or self.runtime is None or not self.powered or len(found.inbox) >= SOCKET_HOLDS:
             return
         found.inbox.append(data)
         assert found.reader is not None
         self._wake(found.reader)
 
     def sees(self, frame: Frame) -> None:
-        if self.session is not None and self.powered and len(self.wire.inbox) < PORT_HOLDS:
+        if self.runtime is not None and self.powered and len(self.wire.inbox) < PORT_HOLDS:
             self.wire.inbox.append(frame)
             self._wake(self._port_reader)
 
@@ -484,7 +484,7 @@ class Machine:
         if at != self._timer_at:
             return
         self._timer_at = float("inf")
-        if self.session is None or self.frozen or self.paused or self.standing_still:
+        if self.runtime is None or self.frozen or self.paused or self.standing_still:
             return  # whoever lets it go on has it take a turn
         if self.clocks.boot_s() >= self._due:
             self.turn()
@@ -492,13 +492,13 @@ class Machine:
             self.arm()
 
     def _guarded(self, work: Callable[[SimulatedSession], None]) -> None:
-        session = self.session
-        if session is None:
+        runtime = self.runtime
+        if runtime is None:
             return
         try:
-            work(session)
+            work(runtime)
         except Crash:
-            if self.session is session:
+            if self.runtime is runtime:
                 self.end_agent()
 
     def _within(self, work: Callable[[SimulatedSession], None]) -> None:
@@ -511,31 +511,31 @@ class Machine:
         self.arm()
 
     def _read_database(self) -> None:
-        self._take(self.session.database if self.session else None)
+        self._take(self.runtime.database if self.runtime else None)
 
     def _read_services(self) -> None:
-        self._take(self.session.services if self.session else None)
+        self._take(self.runtime.services if self.runtime else None)
 
     def _read_arbiter(self) -> None:
-        self._take(self.session.arbiter if self.session else None)
+        self._take(self.runtime.arbiter if self.runtime else None)
 
     def _take(self, hand: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
         for event in (hand.receive() or ()) if hand else ():
-            if self.session:
-                self.session.tell(event)
+            if self.runtime:
+                self.runtime.tell(event)
 
     def _carrier(self, port: str, up: bool) -> None:
-        if self.session:
-            self.session.tell(events.Carrier(port, up))
+        if self.runtime:
+            self.runtime.tell(events.Carrier(port, up))
 
     def _address_event(self, kind: int, address: str) -> None:
         body = struct.pack("=BBxxIHH4s", socket.AF_INET, GUESTS.prefixlen, DEVICE, 8, 1, socket.inet_aton(address))
-        if self.session:
-            self.session.netlink([(kind, 0, memoryview(body))])
+        if self.runtime:
+            self.runtime.netlink([(kind, 0, memoryview(body))])
 
     def _kernel_told(self) -> None:
-        if self.session:
-            self.session.reconcile()
+        if self.runtime:
+            self.runtime.reconcile()
 
 
 class _Reader:

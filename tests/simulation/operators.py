@@ -101,7 +101,7 @@ def change_the_other(world: World, fault: Fault) -> None:
 def _put_in_force(world: World, name: str, revision: int, address: str) -> None:
     machine = world.machines[name]
     world.settings[name] = (revision, address)
-    if machine.session is None:
+    if machine.runtime is None:
         return
     if machine.frozen or machine.paused or machine.standing_still:
         world.at(0.1, _put_in_force, world, name, revision, address)
@@ -112,21 +112,21 @@ def _put_in_force(world: World, name: str, revision: int, address: str) -> None:
 def stop_agent(world: World, fault: Fault) -> None:
     """Hand over if active, say goodbye, end."""
     machine = world.machines[fault.who]
-    if machine.session is None or machine.frozen or machine.paused:
+    if machine.runtime is None or machine.frozen or machine.paused:
         return
-    session, machine.stopping = machine.session, True
-    if session.core.role is Role.ACTIVE:
+    runtime, machine.stopping = machine.runtime, True
+    if runtime.core.role is Role.ACTIVE:
         machine.tell(events.FailoverRequested(HandoverReason.STOP))
-    _goodbye(world, fault.who, session, world.now + STOP_WAITS_S)
+    _goodbye(world, fault.who, runtime, world.now + STOP_WAITS_S)
 
 
-def _goodbye(world: World, who: str, session: object, until: float) -> None:
+def _goodbye(world: World, who: str, runtime: object, until: float) -> None:
     machine = world.machines[who]
-    if machine.session is None or machine.session is not session:
+    if machine.runtime is None or machine.runtime is not runtime:
         machine.stopping = False
         return
-    if machine.paused or (machine.session.core.active.handover is not None and world.now < until):
-        world.at(0.01, _goodbye, world, who, session, until)
+    if machine.paused or (machine.runtime.core.active.handover is not None and world.now < until):
+        world.at(0.01, _goodbye, world, who, runtime, until)
         return
     if not machine.standing_still and not machine.paused and not machine.frozen:
         machine.perform([events.Send(MessageType.BYE)])
@@ -138,7 +138,7 @@ def leave(world: World, fault: Fault) -> None:
     """A gateway leaves the cluster: it gives up what is shared, and the other one is alone in it."""
     machine = world.machines[fault.who]
     other = machine.peer
-    if machine.session is None or other.session is None or not (machine.member and other.member):
+    if machine.runtime is None or other.runtime is None or not (machine.member and other.member):
         return
     if any(one.frozen or one.paused or one.standing_still for one in world.machines.values()):
         return
@@ -155,11 +155,11 @@ def join(world: World, fault: Fault) -> None:
     if machine.member:
         return
     busy = any(one.frozen or one.paused or one.standing_still for one in world.machines.values())
-    if busy or not machine.powered or not machine.peer.powered or machine.peer.session is None:
+    if busy or not machine.powered or not machine.peer.powered or machine.peer.runtime is None:
         world.at(0.5, join, world, fault)
         return
-    reserved = machine.clerk.ledger.reserved
-    machine.clerk.ledger = NodeStore(reserved=reserved)
+    reserved = machine.writer.store.reserved
+    machine.writer.store = NodeStore(reserved=reserved)
     world.key = world.draw() * 4
     machine.member = True
     world.replan(machine.peer.name, new_key=True)

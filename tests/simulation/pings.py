@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
 from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.linux.ping import Question
+from flask_hsmx_cluster.linux.ping import EchoRequest
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -21,12 +21,12 @@ class Pings:
         self._answers: set[bytes] = set()
         self.reachability = Reachability(Pinger(lambda: self))  # type: ignore[arg-type, return-value]
 
-    def tick(self, session: NodeRuntime, now: float) -> None:
-        if now >= session.reconciler.due_at:
-            session.reconcile()
-        self.reachability.tick(session)
+    def tick(self, runtime: NodeRuntime, now: float) -> None:
+        if now >= runtime.reconciler.due_at:
+            runtime.reconcile()
+        self.reachability.tick(runtime)
 
-    def ask(self, question: Question, insist: bool) -> bool:
+    def ask(self, question: EchoRequest, insist: bool) -> bool:
         world, peer = self._machine.world, self._machine.peer
         lost = world.loss and all(world.dice.random() > (1 - world.loss) ** 2 for _ in range(2 if insist else 1))
         if world.lan.between() and peer.answers() and peer.holds(socket.inet_ntoa(question.target)) and not lost:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from flask_hsmx_cluster.decision import bounds
 from flask_hsmx_cluster.decision.model import ArbiterUse
-from flask_hsmx_cluster.decision.passive import PROBE_EVERY_S
+from flask_hsmx_cluster.decision.passive import PROBE_INTERVAL_S
 
 from .arbiter import ROUND_TRIP_S
 from .faults import NEEDS_ARBITER, Fault
@@ -102,7 +102,7 @@ def single_fault(
     if use is ArbiterUse.ASKED:
         return replace(most, none_s=most.none_s + asked_s)
     steps = (bounds.message(site), bounds.burst(site), *bounds.ready(site))
-    wakes_s = min(site.timing.interval_s, PROBE_EVERY_S)
+    wakes_s = min(site.timing.interval_s, PROBE_INTERVAL_S)
     least_s = site.timing.give_up_s + wakes_s + asked_s + sum(step.seconds for step in steps)
     if fault.lasts < least_s:  # it is back before that
         least_s += _back_early_s(site)

@@ -300,7 +300,7 @@ def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World,
         world.machines["b"].crash_at_effect(number)
         world.fail_over("a") if active(world) == ["a"] else None
         world.run(1)
-        if world.machines["b"].session is None:
+        if world.machines["b"].runtime is None:
             world.start("b", machine_boot=False)
         world.run(6)
         for name in active(world):

@@ -18,7 +18,7 @@ from .world import ALL_PATHS, PATHS, World, active
 #: Paths that a guest can reach; the others are cables between the two.
 OF_GUESTS = frozenset({"service", "lan0 (Ethernet)"})
 #: How often somebody sends, s, and how many at a time.
-EVERY_S, AT_ONCE = 0.005, 5
+INTERVAL_S, AT_ONCE = 0.005, 5
 
 #: Datagrams by the path and the gateway that sent them.
 Recording = dict[tuple[str, str], list[bytes]]
@@ -85,7 +85,7 @@ def fire(world: World, shots: list[Shot], seconds: float, at_once: int = AT_ONCE
             for _ in range(at_once):
                 path, victim, data = next(magazine)
                 world.machines[victim].arrives(path, data)
-            world.at(EVERY_S, volley)
+            world.at(INTERVAL_S, volley)
 
     world.at(0.0, volley)
 
@@ -98,8 +98,8 @@ def _endless(world: World, shots: list[Shot]) -> Iterator[Shot]:
 def counters(world: World) -> Counter[str]:
     found: Counter[str] = Counter()
     for machine in world.machines.values():
-        assert machine.session is not None
-        found += machine.session.codec.counters
+        assert machine.runtime is not None
+        found += machine.runtime.codec.counters
     return found
 
 

@@ -245,7 +245,7 @@ def test_a_term_is_not_used_by_two_reigns_of_one_gateway() -> None:
     checks = Checks(world, world.now)
     for name in "ab":
         world.power_off(name)
-        world.machines[name].clerk.ledger.reserved = 0
+        world.machines[name].writer.store.reserved = 0
     world.run(1)
     world.power_on("a")
     world.run(12)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.graceful_restart import RESTART_MOST_S
+from flask_hsmx_cluster.decision.graceful_restart import MAX_RESTART_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
 
 from .kernel import latest_s
@@ -33,7 +33,7 @@ def agent_ends(world: World, restart_s: int = 0, share: float = 1.0) -> float:
 
 
 def test_the_stated_bound_covers_every_lease_on_every_kernel() -> None:
-    for lease_s in range(2, RESTART_MOST_S + 1):
+    for lease_s in range(2, MAX_RESTART_S + 1):
         assert lease_s + latest_s(lease_s) <= bounds.relieved_s(Timing(lease_s=lease_s))
 
 

@@ -22,9 +22,9 @@ def test_guests_are_served_on_and_after_a_fail_over(world: World, which: str) ->
 
 
 def test_the_role_moves_where_the_kernel_takes_no_route(world: World) -> None:
-    session = world.machines["a"].session
-    assert session is not None
-    session.lease.brings_route = False  # type: ignore[attr-defined]
+    runtime = world.machines["a"].runtime
+    assert runtime is not None
+    runtime.lease.brings_route = False  # type: ignore[attr-defined]
     inject(world, Fault(0, "own_address_lost", "a", 60))
     world.run(15)
     assert world.serving() == ["b"] and world.none_longest < 3 and world.both == 0, world.log

@@ -11,7 +11,7 @@ from .repeats import thorough_after
 from .world import World, active
 
 #: Longest time on two gateways that a fault short of total isolation may cause, s.
-BOTH_MOST_S = 0.05
+MAX_BOTH_S = 0.05
 
 
 def break_something(world: World) -> None:
@@ -65,7 +65,7 @@ def test_random_faults(seed: int) -> None:
     for _ in range(12):
         break_something(world)
         world.run(world.dice.choice([0.03, 0.3, 1.0, 3.0]))
-        assert world.both <= BOTH_MOST_S, "\n".join(world.log[-30:])
+        assert world.both <= MAX_BOTH_S, "\n".join(world.log[-30:])
     heal(world)
     world.run(12)
     assert len(active(world)) == 1, "\n".join(world.log[-30:])
@@ -73,4 +73,4 @@ def test_random_faults(seed: int) -> None:
     assert len(set(world.reigns)) == len(world.reigns), "no term is used twice"
     for machine in world.machines.values():
         assert machine.terms == sorted(machine.terms), "a gateway's terms only grow"
-    assert world.both <= BOTH_MOST_S
+    assert world.both <= MAX_BOTH_S

@@ -6,14 +6,14 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.graceful_restart import RESTART_LEAST_S
-from flask_hsmx_cluster.decision.model import MOST_TERM, Cause, CauseKind, HandoverReason, MessageType, Phase, Term
+from flask_hsmx_cluster.decision.graceful_restart import MIN_RESTART_S
+from flask_hsmx_cluster.decision.model import MAX_TERM, Cause, CauseKind, HandoverReason, MessageType, Phase, Term
 
 from .world import ALL_PATHS, Machine, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 
 #: What a new process is given here, s: as little as can be, for quick tests.
-RESTART_S = float(RESTART_LEAST_S)
+RESTART_S = float(MIN_RESTART_S)
 
 
 class Restarting(World):
@@ -28,7 +28,7 @@ class Restarting(World):
         """Ask for a restart; True if the agent has gone."""
         self._tell(self.machines[name], events.RestartRequested(within_s))
         for _ in range(1000):
-            if self.machines[name].session is None:
+            if self.machines[name].runtime is None:
                 return True
             self.run(0.001)
         return False
@@ -74,7 +74,7 @@ def test_where_the_kernel_refuses_the_long_lease_the_agent_stays(later_s: float)
     world.run(0.05)
     a.refuses = False
     world.run(4)
-    assert a.session is not None and active(world) == ["a"] and world.none_longest == 0, world.log
+    assert a.runtime is not None and active(world) == ["a"] and world.none_longest == 0, world.log
     assert "peer_restarts" not in world.kinds("b")
 
 
@@ -303,7 +303,7 @@ def test_an_old_answer_does_not_stand_for_another_question() -> None:
 
 def test_a_gateway_without_a_number_for_a_reign_stays_passive_and_says_so() -> None:
     world = formed()
-    world.core("b").terms.watch(Term(MOST_TERM, "b"))
+    world.core("b").terms.watch(Term(MAX_TERM, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"] and not world.machines["a"].handovers[-1].ok
@@ -317,14 +317,14 @@ def test_a_gateway_without_a_number_for_a_reign_stays_passive_and_says_so() -> N
 
 def test_the_last_number_is_used_and_nothing_wraps() -> None:
     world = formed()
-    world.core("b").terms.watch(Term(MOST_TERM - 1, "b"))
+    world.core("b").terms.watch(Term(MAX_TERM - 1, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
-    assert active(world) == ["b"] and world.core("b").term.counter == MOST_TERM
+    assert active(world) == ["b"] and world.core("b").term.counter == MAX_TERM
     world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"], "A has seen the last one"
-    assert max(machine.clerk.ledger.reserved for machine in world.machines.values()) <= MOST_TERM
+    assert max(machine.writer.store.reserved for machine in world.machines.values()) <= MAX_TERM
 
 
 # A hold that an operator ends -----------------------------------------------------------------------------------

@@ -6,10 +6,10 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
-from flask_hsmx_cluster.decision.takeover import SERVICES_MOST_S
+from flask_hsmx_cluster.decision.takeover import MAX_SERVICES_S
 
 from .services import SILENT_LEASES
-from .test_random_faults import BOTH_MOST_S, break_something, heal
+from .test_random_faults import MAX_BOTH_S, break_something, heal
 from .world import World, active
 
 
@@ -60,9 +60,9 @@ def test_a_hook_that_hangs_delays_a_take_over_for_its_limit_and_no_longer(data: 
     world = formed(data)
     world.machines["b"].followers.hang = True
     world.power_off("a")
-    world.run(SERVICES_MOST_S + 0.3)
+    world.run(MAX_SERVICES_S + 0.3)
     assert world.holders() == ["b"] and "services_late" in kinds(world, "b")
-    assert world.none_longest < SERVICES_MOST_S + 0.2
+    assert world.none_longest < MAX_SERVICES_S + 0.2
     world.run(10)
     assert world.holders() == ["b"] and active(world) == ["b"]
 
@@ -87,9 +87,9 @@ def test_a_hand_over_succeeds_although_something_hangs(who: str) -> None:
     for name in who:
         world.machines[name].followers.hang = True
     request(world)
-    world.run(2 * SERVICES_MOST_S + 0.5)
+    world.run(2 * MAX_SERVICES_S + 0.5)
     assert world.holders() == ["b"] and world.machines["a"].handovers[-1].ok, world.log
-    assert world.both == 0 and world.none_longest < SERVICES_MOST_S + 0.1
+    assert world.both == 0 and world.none_longest < MAX_SERVICES_S + 0.1
 
 
 def test_a_hand_over_that_fails_has_them_go_on() -> None:
@@ -189,7 +189,7 @@ def test_random_faults_with_hooks_that_hang(seed: int) -> None:
         for machine in world.machines.values():
             machine.followers.hang = world.dice.random() < 0.3
         world.run(world.dice.uniform(0.05, 3.0))
-    assert world.both <= BOTH_MOST_S, world.log
+    assert world.both <= MAX_BOTH_S, world.log
     # A frozen agent's own end with its watchdog; who claims while it is cut off is told that they may still run.
     assert world.services_twice <= SILENT_LEASES * world.timing.lease_s, world.log
     heal(world)

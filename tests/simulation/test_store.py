@@ -10,7 +10,7 @@ from .world import World, active
 
 def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: World) -> None:
     """The other gateway's term has jumped above all that this one has in stock."""
-    store = world.machines["b"].clerk.ledger
+    store = world.machines["b"].writer.store
     world.fail_over("a")
     world.run(1)
     store.full = True
@@ -28,12 +28,12 @@ def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: Worl
 def test_terms_that_are_on_disk_only_after_the_settings_changed_count_too(world: World) -> None:
     """The session that asked for them is gone by then."""
     machine = world.machines["b"]
-    machine.clerk.ledger.full = True
+    machine.writer.store.full = True
     assert machine.core is not None
     machine.core.terms.watch(Term(50, "b" * 32))
     world.run(1)
     world.replan("b")
-    machine.clerk.ledger.full = False
+    machine.writer.store.full = False
     world.run(10)
     assert machine.core.terms.on_disk(Term(55, "b" * 32)), world.log
 
@@ -43,7 +43,7 @@ def test_an_agent_goes_on_with_its_last_reign_whatever_the_disk(world: World) ->
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
-    machine.clerk.ledger.full = True
+    machine.writer.store.full = True
     world.fail_over("b")
     world.run(1)
     world.fail_over("a")
@@ -83,7 +83,7 @@ def test_a_reign_whose_lease_is_over_is_no_longer_gone_on_with_and_its_term_not_
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
-    machine.clerk.ledger.full = True
+    machine.writer.store.full = True
     assert machine.core is not None
     machine.core.terms.watch(Term(500, "b"))
     world.fail_over("b")
@@ -92,7 +92,7 @@ def test_a_reign_whose_lease_is_over_is_no_longer_gone_on_with_and_its_term_not_
     world.run(1)
     last = machine.core.term.counter
     assert active(world) == ["b"] and last > 500
-    machine.clerk.ledger.full = False
+    machine.writer.store.full = False
     world.kill("b")
     world.power_off("a")
     world.run(world.timing.lease_s + 2)

@@ -202,15 +202,15 @@ class World:
     def replan(self, name: str, new_key: bool = False) -> None:
         """Have a running agent take what is in force now, as it does: addresses that stay have no gap."""
         machine = self.machines[name]
-        session = machine.session
-        assert session is not None
+        runtime = machine.runtime
+        assert runtime is not None
         with machine.clocks:
-            session.core.replan(self.plan(name), machine.clocks.boot_s())
-            active = session.core.role is Role.ACTIVE and session.core.renewed_at is not None
+            runtime.core.replan(self.plan(name), machine.clocks.boot_s())
+            active = runtime.core.role is Role.ACTIVE and runtime.core.renewed_at is not None
             if machine.held != self.settings[name][1] and machine.holds():
                 machine.drops()
                 machine.lost_at = self.now
-            machine.install(session.core, machine.new_codec() if new_key else session.codec)
+            machine.install(runtime.core, machine.new_codec() if new_key else runtime.codec)
         if active:
             machine.perform([events.Renew(), events.Announce()])
         machine.arm()

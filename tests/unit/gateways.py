@@ -60,7 +60,7 @@ ENDS_OF_B = {
 
 
 @dataclass
-class FakeHot:
+class FakeHeartbeat:
     """The hot side as far as the cold side can tell: active when it claims, refuses when told to."""
 
     number: int
@@ -70,7 +70,7 @@ class FakeHot:
     refuse: str = ""
     stranger: str = ""
     blind: bool = False
-    other: FakeHot | None = None
+    other: FakeHeartbeat | None = None
     path_states: dict[str, str] = field(default_factory=dict)
     maintenance_left_s: float = 0.0
     revision_of_peer: int = 0
@@ -164,8 +164,8 @@ class FakeHot:
 class FakeHand:
     """Sets own addresses on the ports of a fake hot side."""
 
-    def __init__(self, hot: FakeHot) -> None:
-        self.ports = hot.own_ports
+    def __init__(self, heartbeat: FakeHeartbeat) -> None:
+        self.ports = heartbeat.own_ports
         self.acts: list[str] = []
         self.refuse = ""
 
@@ -193,7 +193,7 @@ class FakeHand:
 class Gateway:
     config: AgentConfig
     store: NodeStore
-    hot: FakeHot
+    heartbeat: FakeHeartbeat
     hand: FakeHand
     service: AgentAPI
 
@@ -226,7 +226,7 @@ class World:
             self.start(name)
         self.a, self.b = self.gateways["A"], self.gateways["B"]
 
-    def start(self, name: str, hot: FakeHot | None = None) -> Gateway:
+    def start(self, name: str, heartbeat: FakeHeartbeat | None = None) -> Gateway:
         """Start, or start anew, an agent on its state directory."""
         number = "ABC".index(name) + 1
         state_dir = self.root / name
@@ -234,13 +234,13 @@ class World:
         (state_dir / "machine-id").write_text(f"machine {name}\n")
         scope = getattr(self.links.get(name), "scope", "")
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
-        store, hot = NodeStore.open(config), hot or FakeHot(number)
-        hand = FakeHand(hot)
-        service = AgentAPI(config, store, hot, post=self._post, link=self.links.get(name), hand=hand)
-        gateway = Gateway(config, store, hot, hand, service)
+        store, heartbeat = NodeStore.open(config), heartbeat or FakeHeartbeat(number)
+        hand = FakeHand(heartbeat)
+        service = AgentAPI(config, store, heartbeat, post=self._post, link=self.links.get(name), hand=hand)
+        gateway = Gateway(config, store, heartbeat, hand, service)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
-        self.a.hot.other, self.b.hot.other = self.b.hot, self.a.hot
+        self.a.heartbeat.other, self.b.heartbeat.other = self.b.heartbeat, self.a.heartbeat
         gateway.service.start()
         return gateway
 
@@ -274,7 +274,7 @@ class World:
     def _at(self, address: str) -> str | None:
         """Return which gateway has an address: the active one the virtual IPs."""
         if address.endswith(".100"):
-            active = (name for name, gateway in self.gateways.items() if gateway.hot.role == "active")
+            active = (name for name, gateway in self.gateways.items() if gateway.heartbeat.role == "active")
             return next(active, None)
         return "ABC"[int(address[-1]) - 1]
 
@@ -352,7 +352,7 @@ def deliver(gateway: Gateway) -> str | None:
 
 def hold_s(gateway: Gateway) -> int:
     """What the hot side has in force; also says that store and hot side agree."""
-    membership, heads = gateway.hot.membership, gateway.store.heads()
+    membership, heads = gateway.heartbeat.membership, gateway.store.heads()
     assert membership is not None and heads is not None
     assert membership.settings == heads.applied.settings and membership.digest == heads.applied.digest
     return membership.settings.advanced.boot_hold_s

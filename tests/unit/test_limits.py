@@ -42,8 +42,8 @@ KI, MI = 1024, 1024 * 1024
 @pytest.mark.parametrize(
     ("row", "says"),
     [
-        ("heartbeat datagrams", f"{datagram.LONGEST} bytes; {datagram.MOST_CAUSES} causes, "
-                                f"{datagram.MOST_PORTS} ports; {transport.DATAGRAMS_PER_TURN} taken"),
+        ("heartbeat datagrams", f"{datagram.LONGEST} bytes; {datagram.MAX_CAUSES} causes, "
+                                f"{datagram.MAX_PORTS} ports; {transport.DATAGRAMS_PER_TURN} taken"),
         ("frames on a virtual-IP port", f"{packet_socket.FRAMES_PER_TURN} in one turn"),
         ("neighbours remembered", f"2 × {evidence.KEPT} on each port"),
         ("router solicitations", f"{router_advertisement.MESSAGES_PER_TURN} in one turn; "
@@ -54,27 +54,27 @@ KI, MI = 1024, 1024 * 1024
         ("sealed requests remembered", f"{rpc.MAX_REMEMBERED}, then"),
         ("pairing code", f"{pairing.LIFETIME_S // 60} min"),
         ("pairing by who knows", f"{pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} requests"),
-        ("answer of a member", f"{etcd.ANSWER_MOST // KI} KiB; {etcd.STEP_S} s each for the connection, the handshake "
+        ("answer of a member", f"{etcd.MAX_ANSWER // KI} KiB; {etcd.STEP_S} s each for the connection, the handshake "
                                f"and all of the answer; {MOST_ENDPOINTS} members"),
-        ("answer to a notification", f"{webhook.ANSWER_READ} bytes of a webhook's; {delivery.ANSWER_MOST} characters "
+        ("answer to a notification", f"{webhook.ANSWER_READ} bytes of a webhook's; {delivery.MAX_ANSWER} characters "
                                      f"are shown; {delivery.STEP_S:.0f} s to connect, {delivery.ANSWER_S:.0f} s for an "
                                      f"answer, {workers.SEND_TIMEOUT_S - workers.EARLIER_S:.0f} s "
                                      f"(a test: {delivery.ALL_S} s) and "
                                      f"{sending.MEMORY // MI} MiB"),
-        ("certificate that", f"{certificate.MOST_NAMES} names of {certificate.MOST_CHARACTERS} characters; "
+        ("certificate that", f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters; "
                              f"{probe.STEP_S:.0f} s for a step, {looking.ALL_S} s and {looking.MEMORY // MI} MiB"),
         ("`/health`", f"every {monitoring.FRESH_S} s"),
         ("settings revision, and offer", f"{revisions.MAX_LINEAGE} forebears"),
         ("news for people",
-         f"{notify_manager.EVENTS_MOST} events, {notify_manager.MOST_TOLD} alarms, {message.LONGEST} characters "
-                            f"of text, {notify_manager.TAKEN_MOST} ids"),
+         f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_TOLD} alarms, {message.LONGEST} characters "
+                            f"of text, {notify_manager.MAX_TAKEN} ids"),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
-        ("its ports", f"{checks.MOST_PORTS}, {checks.MOST_ADDRESSES} addresses; {ports.MOST_SERVICES} services"),
+        ("its ports", f"{checks.MAX_PORTS}, {checks.MAX_ADDRESSES} addresses; {ports.MAX_SERVICES} services"),
         ("tables of its database", f"{scope.MAX_TABLES}, {scope.MAX_COLUMNS} columns"),
-        ("changed files", f"{files_config.PATHS_MOST} paths of {files_config.PATH_MOST} characters"),
+        ("changed files", f"{files_config.MAX_PATHS} paths of {files_config.MAX_PATH} characters"),
         ("files |",
-         f"{dry_run.ROOM_LEFT // MI} MiB of the disk stay free; more than {dry_run.DELETIONS_MOST} deletions"),
-        ("answers of its databases", f"columns {pgoutput.MOST_COLUMNS}, names {pgoutput.MOST_NAME} bytes"),
+         f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free; more than {dry_run.MAX_DELETIONS} deletions"),
+        ("answers of its databases", f"columns {pgoutput.MAX_COLUMNS}, names {pgoutput.MAX_NAME_LENGTH} bytes"),
         ("a line, either way", f"{control.MAX_LINE // MI} MiB, within {control_server.READ_TIMEOUT_S:.0f} s"),
         ("how many", f"{control_server.MAX_CONCURRENT} at once ({control_server.MAX_RELAYED} relayed, "
                      f"{control_server.MAX_PATIENT} that may wait long), {control_server.MAX_WAITING} wait; "
@@ -87,7 +87,7 @@ KI, MI = 1024, 1024 * 1024
         ("a typed address", f"{parsing.MAX_ADDRESS_LENGTH} characters, {networks_config.MAX_ALIASES} addresses"),
         ("a typed time", f"{parsing.MAX_TIME_LENGTH} characters"),
         ("events asked for", f"{agent_api.MAX_EVENTS_SIZE:,} characters"),
-        ("rows of quarantine", f"{verbs.MOST_ROWS} in a page"),
+        ("rows of quarantine", f"{verbs.MAX_ROWS} in a page"),
         ("settings |", f"{model.MAX_SIZE // KI} KiB as JSON; {model.MAX_VIRTUAL_IPS} virtual IPs"),
         ("settings |", f"{networks_config.MAX_NETWORKS} networks, {networks_config.MAX_ALIASES} aliases "
                        f"({networks_config.MAX_ALIASES6} of IPv6), {networks_config.MAX_ROUTES} routes"),
@@ -99,9 +99,9 @@ KI, MI = 1024, 1024 * 1024
          f"{models.MAX_EVENTS}, text of {store_store.MAX_TEXT} characters, {store_store.MAX_EVIDENCE} lines"),
         ("keys of gateways", f" {store_store.MAX_RETIRED_KEYS} "),
         ("settings revisions", f"{store_store.MAX_REVISIONS} beside"),
-        ("jobs of the clerk", f" {background_writer.MOST_WAITING} "),
-        ("notifications that wait", f"{policy.MOST_WAITING} of a target, {notify_manager.MOST_SENDING} are sent"),
-        ("files put aside", f"{state_files.ASIDES_MOST} sets"),
+        ("jobs of the clerk", f" {background_writer.MAX_WAITING} "),
+        ("notifications that wait", f"{policy.MAX_WAITING} of a target, {notify_manager.MAX_SENDING} are sent"),
+        ("files put aside", f"{state_files.MAX_ASIDES} sets"),
     ],
 )  # fmt: skip
 def test_the_limits_are_those_of_the_code(row: str, says: str) -> None:

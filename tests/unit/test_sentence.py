@@ -54,7 +54,7 @@ def test_a_refusal_of_the_peer_arrives_with_its_key(world, monkeypatch):
     def refuse(_action):
         raise RequestRefused(TEXT)
 
-    monkeypatch.setattr(world.a.hot, "request", refuse)
+    monkeypatch.setattr(world.a.heartbeat, "request", refuse)
     with pytest.raises(RequestRefused) as refused:
         world.b.service.failover()
     assert keys_in(refused.value.message) == keys_in(TEXT)

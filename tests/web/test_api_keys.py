@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.settings.model import Settings, to_dict
-from flask_hsmx_cluster.settings.rest_input import demand_known
+from flask_hsmx_cluster.settings.rest_input import refuse_unknown_keys
 
 from ..upgrade.surface import examples
 from .fake_agent import FakeAgent, cluster_settings
@@ -37,4 +37,4 @@ def test_in_the_ends_of_who_joins(client: Any, agent: FakeAgent) -> None:
 
 def test_all_that_is_shown_can_be_sent_back() -> None:
     for settings in examples().values():
-        demand_known(to_dict(settings), Settings, "settings")
+        refuse_unknown_keys(to_dict(settings), Settings, "settings")

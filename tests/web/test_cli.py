@@ -353,7 +353,7 @@ def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None
 
 
 def test_verify_tells_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.VERIFY_LOOK_EVERY_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.VERIFY_LOOK_INTERVAL_S", 0.0)
     monkeypatch.setattr(formed, "verb_verify", comparing)
     formed.verified = compared("public.voucher")
     result = run(app, "verify")

@@ -227,7 +227,7 @@ def test_what_the_cluster_settings_state_is_changed_there_only(admin: FlaskClien
 def test_saving_writes_the_file_for_the_daemon(
     admin: FlaskClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sample_app.firmware.pages.network.PATIENCE_S", 0)
+    monkeypatch.setattr("sample_app.firmware.pages.network.TIMEOUT_S", 0)
     data = {"addresses-lan0": "10.0.0.5/24\r\nfd00::5/64", "addresses-sync0": "", "addresses-eth7": "10.9.9.9/24"}
     text = admin.post("/network/settings", data=data, follow_redirects=True).text
     assert "is it running?" in text

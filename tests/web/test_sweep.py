@@ -178,7 +178,7 @@ def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
 def test_the_command_line_waits_and_shows_how_far_it_is(
     run: Any, waiting: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.LOOK_EVERY_S", 0.0)
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.LOOK_INTERVAL_S", 0.0)
     waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     after = iter([{}, {"under_way": False, "done": 120000}])
     monkeypatch.setattr(waiting, "verb_swept", lambda node: waiting.swept | next(after))

@@ -20,7 +20,7 @@ from .. import event_log
 
 log = logging.getLogger(__name__)
 #: Jobs that may wait; more are dropped (events) and counted, never waited for.
-MOST_WAITING = 1000
+MAX_WAITING = 1000
 #: Retry interval of failed writes, s.
 AGAIN_S = 5.0
 
@@ -40,15 +40,15 @@ class Store(Protocol):
 class StoreWriter:
     """Runs jobs one after the other on a thread of its own."""
 
-    def __init__(self, ledger: Store) -> None:
-        self.ledger = ledger
+    def __init__(self, store: Store) -> None:
+        self.store = store
         self.dropped = 0
         self.reserved = 0  #: highest term that this process has reserved on disk
         self._callbacks: dict[str, Callable[[], Any]] = {}
         self._kept: dict[str, Callable[[], Any]] = {}
-        self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MOST_WAITING)
+        self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MAX_WAITING)
         self._trouble = Trouble(log, "What the next agent needs can be written again")
-        self._thread = threading.Thread(target=self._run, name="clerk", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="store writer", daemon=True)
         self._thread.start()
 
     def do(self, job: Callable[[], Any]) -> None:
@@ -68,7 +68,7 @@ class StoreWriter:
         event_log.event(kind, severity, text, evidence)
         if kind in self._callbacks:
             self.do(self._callbacks[kind])  # first, because the disk may be slow
-        self.do(lambda: self.ledger.store_event(kind, severity, text, list(evidence)))
+        self.do(lambda: self.store.store_event(kind, severity, text, list(evidence)))
 
     def when(self, kind: str, call: Callable[[], Any]) -> None:
         """Register a callback for one kind of event. It runs in the writer's thread."""

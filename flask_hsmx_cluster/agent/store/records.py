@@ -13,7 +13,7 @@ from sqlalchemy import delete, insert, inspect, select
 from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
-from ...decision.model import MOST_TERM
+from ...decision.model import MAX_TERM
 from ...renewal.guide import Guide
 from ...sentence import keys_in, restored
 from ...settings.model import Settings
@@ -25,7 +25,7 @@ Row = TypeVar("Row", bound=m.Base)
 #: Text columns that hold a list, one item per line.
 _LINE_COLUMNS = {"recipients", "names"}
 #: A term counter above this is reset for the next cluster.
-MANY_TERMS = MOST_TERM // 2
+MANY_TERMS = MAX_TERM // 2
 
 
 def _to_rows(model: type[Row], items: list[Json]) -> list[Row]:
@@ -116,7 +116,7 @@ class TermStore(GuideStore):
         """Put on disk that terms up to ``counter`` may have been used. It never goes back."""
         with self._session() as session:
             row = session.get(m.ReservedTerm, 1) or m.ReservedTerm(id=1, counter=0)
-            row.counter = max(row.counter, min(counter, MOST_TERM))
+            row.counter = max(row.counter, min(counter, MAX_TERM))
             session.add(row)
 
     def reserved_term(self) -> int:
@@ -124,7 +124,7 @@ class TermStore(GuideStore):
         with self._session() as session:
             row = session.get(m.ReservedTerm, 1)
             counter = row.counter if row else 0
-        if not 0 <= counter <= MOST_TERM:
+        if not 0 <= counter <= MAX_TERM:
             raise damaged(self.path, "the highest number of a reign makes no sense")
         return counter
 

@@ -109,7 +109,7 @@ class StoreFile:
             m.Base.metadata.create_all(connection)
             connection.exec_driver_sql(f"PRAGMA user_version = {m.SCHEMA_VERSION}")
 
-    def demand_types(self) -> None:
+    def check_column_types(self) -> None:
         """Check the type of every value, because SQLite does not enforce column types.
 
         :raises StoreDamaged: a value has the wrong type.

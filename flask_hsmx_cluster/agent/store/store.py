@@ -144,12 +144,12 @@ class NodeStore(TermStore):
             found: T = self._remembered[name]
             return found
 
-    def demand_sound(self) -> None:
+    def check_integrity(self) -> None:
         """Read everything on which a membership depends.
 
         :raises StoreError: a part is unreadable or invalid.
         """
-        self.demand_types()
+        self.check_column_types()
         with self._session() as session:
             known = session.get(m.Identity, 1) is not None
             session.scalars(select(m.IdentityMac.mac)).all()
@@ -192,7 +192,7 @@ class NodeStore(TermStore):
             self._trouble.failed(f"New network cards are not noted yet: {error.message}")
         return True
 
-    def start_anew(self, machine: str, macs: Mapping[str, str]) -> None:
+    def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
         """Make this machine a gateway of its own, with a new node id and no cluster."""
         self.forget_cluster()
         with self._membership_session() as session:

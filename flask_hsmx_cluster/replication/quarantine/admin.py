@@ -13,7 +13,7 @@ from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
 from ...sentence import Sentence
 from ...settings.values import Constraint, Json, between, matches, max_length
-from ...verbs import MOST_ROWS
+from ...verbs import MAX_ROWS
 from .. import peer_replies
 from ..events import news
 from ..peer_replies import record
@@ -21,8 +21,8 @@ from .bulk import ACTIONS, BulkActions, BulkJob, event, rows
 from .filter import STATES, VALUES, Filter
 
 #: Interval between requests for the peer's quarantine count, s.
-PEER_EVERY_S = 10.0
-NEWS_EVERY_S = 1.0
+PEER_INTERVAL_S = 10.0
+NEWS_INTERVAL_S = 1.0
 #: Timeout of a request that involves the peer's database, s.
 PEER_TIMEOUT_S = 20.0
 
@@ -60,10 +60,10 @@ class DataAdmin:
     """
 
     def __init__(
-        self, cluster: Cluster, exchange: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]
+        self, cluster: Cluster, rpc: PeerRPC, link: ReplicatorProcess, look: Callable[[], Json]
     ) -> None:
         self._cluster = cluster
-        self._exchange = exchange
+        self._rpc = rpc
         self._link = link
         self._look = look
         self._before: Json | None = None
@@ -87,7 +87,7 @@ class DataAdmin:
             "data_aside_delete": _Request(self._delete_archive, _ARCHIVE, peer_replies.ARCHIVE),
         }
         for verb, request in self._requests.items():
-            exchange.handle(verb, request.serve_peer)
+            rpc.handle(verb, request.serve_peer)
 
     @property
     def shared(self) -> bool:
@@ -96,8 +96,8 @@ class DataAdmin:
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each job, by name."""
         return {
-            "data: what is new": (NEWS_EVERY_S, self.record_events),
-            "data: other gateway": (PEER_EVERY_S, self.ask_peer),
+            "data: what is new": (NEWS_INTERVAL_S, self.record_events),
+            "data: other gateway": (PEER_INTERVAL_S, self.ask_peer),
         }
 
     def record_events(self) -> str:
@@ -118,7 +118,7 @@ class DataAdmin:
             self._peer_waiting = None
             return "no other gateway" if self.shared else "the database is not shared"
         try:
-            seen = self._exchange.ask("data_look", 5.0)
+            seen = self._rpc.ask("data_look", 5.0)
             self._peer_waiting = peer, peer_replies.read(_Number, seen.get("quarantined"))
         except ClusterError as error:
             return f"not known: {error.message}"
@@ -161,7 +161,7 @@ class DataAdmin:
 
     def _forward(self, verb: str, **arguments: Any) -> Json:
         request = self._requests[verb]
-        reply = self._exchange.ask(verb, request.timeout_s, repeatable=request.repeatable, **arguments)
+        reply = self._rpc.ask(verb, request.timeout_s, repeatable=request.repeatable, **arguments)
         return peer_replies.checked(request.reply, reply)
 
     def page(self, only: Filter) -> Json:
@@ -176,7 +176,7 @@ class DataAdmin:
     # -- on this gateway --------------------------------------------------------------------------------------
 
     def _page(self, limit: int, **only: Any) -> Json:
-        return self._link.ask("quarantine", names=self._names(), limit=min(max(1, limit), MOST_ROWS), **only)
+        return self._link.ask("quarantine", names=self._names(), limit=min(max(1, limit), MAX_ROWS), **only)
 
     def _row(self, row_id: int) -> Json:
         return self._link.ask("quarantine_row", row_id=row_id, names=self._names())
@@ -270,14 +270,14 @@ def _chosen(**fields: Any) -> Filter:
 class DataVerbs:
     """The agent's verbs for shared data. They are refused unless the database is shared."""
 
-    _desk: DataAdmin | None
+    _data_admin: DataAdmin | None
 
     def _shared(self) -> DataAdmin:
-        if self._desk is None or not self._desk.shared:
+        if self._data_admin is None or not self._data_admin.shared:
             raise RequestRefused(
                 "This gateway's database is not shared.", "Make it ready: flask cluster database prepare"
             )
-        return self._desk
+        return self._data_admin
 
     def verify(self) -> Json:
         return self._shared().ask_passive("data_verify")

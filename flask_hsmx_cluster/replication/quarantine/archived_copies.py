@@ -22,10 +22,10 @@ from ..schema import let_owners_read
 #: The current archive. Older ones get a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"
 #: PostgreSQL cuts longer names, bytes.
-MOST_NAME: Final = 63
+MAX_NAME_LENGTH: Final = 63
 #: Sets that are listed, the newest first, and tables of each, the largest first.
-MOST_SETS: Final = 20
-MOST_TABLES: Final = 50
+MAX_SETS: Final = 20
+MAX_TABLES: Final = 50
 #: Tables that are dropped at once: each takes a lock.
 DROP_AT_ONCE: Final = 100
 
@@ -118,7 +118,7 @@ def rotate(connection: Connection) -> None:
 
 def sets(connection: Connection) -> list[Archive]:
     """Return the archives, newest first."""
-    found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MOST_SETS)
+    found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MAX_SETS)
     return [
         Archive(name, kept_at, tables, rows, size, _largest(connection, name))
         for name, kept_at, tables, rows, size in found
@@ -126,7 +126,7 @@ def sets(connection: Connection) -> list[Archive]:
 
 
 def _largest(connection: Connection, name: str) -> tuple[ArchivedTable, ...]:
-    return tuple(ArchivedTable(*row) for row in connection.execute(_TABLES.encode(), (name, MOST_TABLES)))
+    return tuple(ArchivedTable(*row) for row in connection.execute(_TABLES.encode(), (name, MAX_TABLES)))
 
 
 def drop(connection: Connection, name: str) -> Archive:
@@ -154,7 +154,7 @@ def now(connection: Connection) -> str:
 def _name(wanted: str) -> str:
     """Return a name that PostgreSQL won't truncate. A digest keeps shortened names distinct."""
     encoded = wanted.encode()
-    if len(encoded) <= MOST_NAME:
+    if len(encoded) <= MAX_NAME_LENGTH:
         return wanted
     digest = hashlib.sha256(encoded).hexdigest()[:16]
-    return f"{encoded[:MOST_NAME - 17].decode(errors='ignore')} {digest}"
+    return f"{encoded[:MAX_NAME_LENGTH - 17].decode(errors='ignore')} {digest}"

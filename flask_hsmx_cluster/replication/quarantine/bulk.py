@@ -30,7 +30,7 @@ TRIES, RETRY_S = 5, 1.0
 #: The caller gets the final state if the job ends within this time, s.
 PROMPT_S: Final = 1.5
 #: Conflicting rows get further passes, because a row may depend on a later one.
-MOST_PASSES: Final = 3
+MAX_PASSES: Final = 3
 #: Conflicts that reapplying other rows can resolve.
 _MAY_FIT_LATER: Final = frozenset({"reference", "unique", "gone"})
 
@@ -91,7 +91,7 @@ class BulkJob(BackgroundTask):
 
     def _work(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
-            for _turn in range(MOST_PASSES):
+            for _turn in range(MAX_PASSES):
                 if not self._pass(only):
                     break
         else:

@@ -22,11 +22,11 @@ from . import text as quarantine_words
 from .filter import Filter
 
 #: Polling interval for a comparison, s.
-VERIFY_LOOK_EVERY_S = 0.5
+VERIFY_LOOK_INTERVAL_S = 0.5
 #: Polling interval for events, s.
-WATCH_EVERY_S = 2.0
+WATCH_INTERVAL_S = 2.0
 #: Polling interval for a bulk job, s.
-LOOK_EVERY_S = 0.5
+LOOK_INTERVAL_S = 0.5
 
 
 @command
@@ -36,7 +36,7 @@ def verify(as_json: bool) -> None:
     while found["under_way"]:
         if found["progress"] and not as_json:
             say(quarantine_words.progress(found).text, err=True)
-        time.sleep(VERIFY_LOOK_EVERY_S)
+        time.sleep(VERIFY_LOOK_INTERVAL_S)
         found = call("verified")
     if found["error"]:
         raise RequestRefused(found["error"], _("See whether both databases run."))
@@ -145,7 +145,7 @@ def watch(after: int | None, once: bool) -> None:
                     raise
             if once:
                 return say(str(after))
-            time.sleep(WATCH_EVERY_S)
+            time.sleep(WATCH_INTERVAL_S)
 
 
 def _many(function: Function) -> Function:
@@ -228,7 +228,7 @@ def _run_bulk(
     while found["under_way"]:
         if not as_json:
             say(quarantine_words.sweep(found).text, err=True)
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(LOOK_INTERVAL_S)
         found = call("swept", node=node)
     _print_outcome(found, as_json)
     if found["error"] or found["unfit"]:

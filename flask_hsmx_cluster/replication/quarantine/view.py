@@ -24,18 +24,18 @@ PAGE_BYTES: Final = 120_000
 BRIEF_BYTES: Final = 2_000
 WHOLE_BYTES: Final = 100_000
 #: Tables that a list can be narrowed down to.
-MOST_TABLES: Final = 200
+MAX_TABLES: Final = 200
 #: Bytes of a JSON escape for one character.
 _WIDEST: Final = 6
 #: Rejoins that a list can be narrowed down to, the last ones.
-MOST_BATCHES: Final = 50
+MAX_BATCHES: Final = 50
 _BATCHES = f"""
 SELECT batch::text, min(kept_at), count(*) FROM hsmx_cluster.quarantine
-WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 2 DESC LIMIT {MOST_BATCHES}
+WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 2 DESC LIMIT {MAX_BATCHES}
 """
 _TABLES = f"""
 SELECT schema_name || '.' || table_name, count(*) FROM hsmx_cluster.quarantine
-WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MOST_TABLES}
+WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MAX_TABLES}
 """
 #: Time limit of one batch, so that other requests reach the database, s.
 MAKE_S: Final = 1.0

@@ -14,7 +14,7 @@ from .. import network
 from . import blueprint
 
 #: How long saving waits for the daemon, s.
-PATIENCE_S = 1.5
+TIMEOUT_S = 1.5
 
 
 @blueprint.route("/network/settings", methods=["GET", "POST"])
@@ -80,7 +80,7 @@ def _shown(port: network.Port, saved: network.Settings | None) -> tuple[str, ...
 
 def _announce(revision: int) -> None:
     """Wait a moment for the daemon, then say what became of the settings."""
-    until = time.monotonic() + PATIENCE_S
+    until = time.monotonic() + TIMEOUT_S
     while time.monotonic() < until:
         result = _result()
         if result and result.revision >= revision:

@@ -15,7 +15,7 @@ from unittest import mock
 
 from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
-from flask_hsmx_cluster.arbiter.etcd import ANSWER_MOST, Etcd
+from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from tests.unit.arbiter.test_arbiter import HEADER, ok
 
@@ -49,7 +49,7 @@ class _Line:
 
 class Fuzzed(Target):
     name = "arbiter_answer"
-    longest = 2 * ANSWER_MOST
+    longest = 2 * MAX_ANSWER
     is_json = True
     words = (
         b"ID", b"TTL", b"result", b"succeeded", b"responses", b"response_txn", b"response_range", b"response_put",

@@ -68,9 +68,9 @@ class Fuzzed(Target):
                 prompt.waiting = [data + b"\n"]
                 link._prompt, link._lines = prompt, b""  # type: ignore[assignment]
                 for event in hand.receive() or ():
-                    self._of.session.tell(event)
+                    self._of.runtime.tell(event)
                 if len(link._lines) > LONGEST_LINE:
                     raise Broken("a line without end fills the memory")
             self._of.now += 0.01
-            self._of.session.turn()
+            self._of.runtime.turn()
         return True

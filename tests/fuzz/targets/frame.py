@@ -49,15 +49,15 @@ class Fuzzed(Target):
     def take(self, data: bytes) -> bool:
         self._of.now += 0.001
         self._of.hear_frame(data)
-        self._of.session.turn()
+        self._of.runtime.turn()
         return isinstance(parse(data), AddressClaim | OtherFrame)
 
     def state(self) -> Hashable:
-        session, port = self._of.session, self._of.core.ports["lan0"]
-        return len(session._seen), tuple(port.neighbours.latest(3)), session._reference_at, self._of.core.role
+        runtime, port = self._of.runtime, self._of.core.ports["lan0"]
+        return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._of.core.role
 
     def check_bounds(self) -> None:
-        if len(self._of.session._seen) > 257 or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.KEPT:
+        if len(self._of.runtime._seen) > 257 or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.KEPT:
             raise Broken("strangers fill the memory")
 
     def close(self) -> None:

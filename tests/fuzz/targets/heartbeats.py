@@ -14,7 +14,7 @@ from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, EvictionNot
 from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
 from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
 from flask_hsmx_cluster.linux.packet_socket import PortSocket
-from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, session_of
+from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 
 A, B, CLUSTER, KEY, RETIRED = b"\xaa" * 16, b"\xbb" * 16, b"c" * 8, b"k" * 32, b"o" * 32
 TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
@@ -58,27 +58,27 @@ class Heartbeats:
     def __init__(self) -> None:
         self.now = 1000.0
         self.core = core_at(self.now)
-        self.session: NodeRuntime = session_of(self.core, frozenset({"10.0.0.254"}))
-        self.codec = self.session.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
+        self.runtime: NodeRuntime = runtime_of(self.core, frozenset({"10.0.0.254"}))
+        self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
         self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
         self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
         self.udp_socket, self.wire_socket = Socket(), Socket()
         self.udp._socket = self.udp_socket  # type: ignore[assignment]
-        self.port = self.session.watched["lan0"]
+        self.port = self.runtime.watched["lan0"]
         self.port.wire = wire = object.__new__(PortSocket)
         wire.port, wire.index, wire.mac, wire._socket = "lan0", 2, MAC, self.wire_socket  # type: ignore[assignment]
         self.port.shared = frozenset({"10.0.0.100", "10.0.0.101", "2001:db8::1"})
-        self.session.udp["sync"] = self.udp
-        self.session.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], "lan0")
-        self.session.ethernet["lan0"].wire = wire
-        self.session.former = {}
-        self.session.dismissal = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
-        self.dismissed = 0
-        self.session.dismissed = self._dismiss
-        self.session.membership = SimpleNamespace()  # type: ignore[assignment]
+        self.runtime.udp["sync"] = self.udp
+        self.runtime.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], "lan0")
+        self.runtime.ethernet["lan0"].wire = wire
+        self.runtime.former = {}
+        self.runtime.eviction = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
+        self.evicted = 0
+        self.runtime.evicted = self._evict
+        self.runtime.membership = SimpleNamespace()  # type: ignore[assignment]
 
-    def _dismiss(self) -> None:
-        self.dismissed += 1
+    def _evict(self) -> None:
+        self.evicted += 1
 
     def greet(self) -> None:
         """Let both believe each other."""
@@ -100,17 +100,17 @@ class Heartbeats:
         """Hand in a datagram that came over the synchronisation link; tell whether it was believed."""
         before = self.codec.counters["received"]
         self.udp_socket.waiting.append(data)
-        self.session.receive_udp(self.udp)
+        self.runtime.receive_udp(self.udp)
         return self.codec.counters["received"] > before
 
     def hear_frame(self, data: bytes) -> None:
         """Hand in a frame that came in on the port."""
         self.wire_socket.waiting.append(data)
-        self.session.receive_frames(self.port)
+        self.runtime.receive_frames(self.port)
 
     def state(self) -> tuple[Any, ...]:
         """Return what only a believed message may change."""
         paths = tuple((tag, path.heard, path.response) for tag, path in sorted(self.codec._paths.items()))
         core = self.core
         return (paths, self.codec._peer_incarnation, self.codec._newest, core.role, core.term, core.peer, core.peer_at,
-                self.dismissed)  # fmt: skip
+                self.evicted)  # fmt: skip

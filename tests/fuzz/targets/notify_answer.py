@@ -15,7 +15,7 @@ from .server import Connection, reached
 _MAIL = Told("night", "mail", "10.0.0.7:25", "user", "password", "none", "gateway@example.com", ("night@example.com",))
 _HOOK = Told("noc", "webhook", "http://10.0.0.7/", password="key")
 #: Characters of what an operator is shown.
-SHOWN_MOST = 1000
+MAX_SHOWN = 1000
 
 
 class Fuzzed(Target):
@@ -46,6 +46,6 @@ class Fuzzed(Target):
                     told, taken = send(target, MESSAGE), True
                 except (DeliveryFailed, PartlyDelivered) as error:
                     told = f"{error.message} {error.remedy}"
-                if len(told) > SHOWN_MOST:
+                if len(told) > MAX_SHOWN:
                     raise Broken("an operator is shown an answer of any length")
         return taken

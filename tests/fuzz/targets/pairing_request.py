@@ -39,7 +39,7 @@ class Fuzzed(Target):
 
     def _facts(self) -> dict[str, Any]:
         cluster = self._of.world.b.service._cluster
-        return cluster.facts(cluster.hot.ports()).to_dict()
+        return cluster.facts(cluster.heartbeat.ports()).to_dict()
 
     def seeds(self) -> list[bytes]:
         database = self._of.replicators["B"].told(SCOPE)

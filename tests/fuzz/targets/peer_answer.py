@@ -33,7 +33,7 @@ class Fuzzed(Target):
         ) -> bytes:
             return self._of.sealed_answer(body, self._answer)
 
-        world.a.service._exchange._post = post
+        world.a.service._rpc._post = post
         service, other = world.a.service, self._of.ids[1]
         data: Any = service._data
         self._calls = [
@@ -43,7 +43,7 @@ class Fuzzed(Target):
             lambda: service.quarantine_row(1, other), lambda: service.quarantine_value(1, "key", "id", 0, other),
             lambda: service.discard([1], other), lambda: service.reapply(1, node=other), lambda: service.swept(other),
             lambda: service.sweep("discard", ids=[1], node=other), lambda: service.aside(other),
-            lambda: service.aside_delete("x", other), lambda: service._desk.ask_peer(),  # type: ignore[union-attr]
+            lambda: service.aside_delete("x", other), lambda: service._data_admin.ask_peer(),  # type: ignore[union-attr]
             data.follow, data.compare, data.choose_link, lambda: service.leave(True), service._notifier.look,
             service._files.whole_pass, service._files._exchange_facts, service._files.compare,  # type: ignore[union-attr]
         ]  # fmt: skip

@@ -38,11 +38,11 @@ class Fuzzed(Target):
         raise Broken("what was not sealed with the cluster's key was answered")
 
     def state(self) -> Hashable:
-        receiver = self._of.world.a.service._exchange._receiver
+        receiver = self._of.world.a.service._rpc._receiver
         return self._of.stored(), receiver and (receiver.incarnation, len(receiver._seen))
 
     def check_bounds(self) -> None:
-        receiver = self._of.world.a.service._exchange._receiver
+        receiver = self._of.world.a.service._rpc._receiver
         if receiver is not None and len(receiver._seen) > MAX_REMEMBERED:
             raise Broken("requests fill the memory")
 

@@ -49,6 +49,6 @@ class Fuzzed(Target):
                     of.hear_frame(frame)
                 else:
                     of.hear(message)
-                of.session.turn()
+                of.runtime.turn()
                 self.handled_s = max(self.handled_s, time.thread_time() - began)
         return True

@@ -18,8 +18,8 @@ from .cores import BrokenCore, make_copy
 
 #: A run, or all scenarios, that have not ended by then never will, s of processor time: a core may ask to be woken for
 #: ever.
-RUN_MOST_S = 120
-SCENARIOS_MOST_S = 600
+MAX_RUN_S = 120
+MAX_SCENARIOS_S = 600
 #: What is no scenario but more runs.
 RUNS = ("--ignore=tests/simulation/test_simulator.py", "--ignore=tests/simulation/test_random_faults.py")
 
@@ -116,11 +116,11 @@ def run_seed(root: Path, seed: int, minutes: float) -> str:
     :raises NoVerdict: it said nothing.
     """
     run = ("run", "--seed", str(seed), "--minutes", str(minutes), "--json")
-    done = _python(root, RUN_MOST_S, "-m", "tests.simulation", *run)
+    done = _python(root, MAX_RUN_S, "-m", "tests.simulation", *run)
     if not done.returncode:
         return ""
     if done.returncode == -signal.SIGXCPU:
-        return f"it did not end within {RUN_MOST_S} s"
+        return f"it did not end within {MAX_RUN_S} s"
     try:
         return str(json.loads(done.stdout)["violations"][0]["name"])
     except ValueError:
@@ -135,11 +135,11 @@ def run_scenarios(root: Path, which: str = "") -> str:
     :raises NoVerdict: none failed, but pytest did.
     """
     pytest = ("-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", f"tests/simulation/{which}")
-    done = _python(root, SCENARIOS_MOST_S, *pytest, *([] if which else RUNS))
+    done = _python(root, MAX_SCENARIOS_S, *pytest, *([] if which else RUNS))
     if not done.returncode:
         return ""
     if done.returncode == -signal.SIGXCPU:
-        return f"they did not end within {SCENARIOS_MOST_S} s"
+        return f"they did not end within {MAX_SCENARIOS_S} s"
     failed = re.search(r"^(?:FAILED|ERROR) tests/simulation/(\S+)", done.stdout, re.MULTILINE)
     if not failed:
         raise NoVerdict(f"pytest ended with {done.returncode}: {(done.stderr or done.stdout).strip()[-500:]}")

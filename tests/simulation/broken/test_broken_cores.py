@@ -56,7 +56,7 @@ def test_where_nothing_can_be_run_nothing_is_caught(monkeypatch: pytest.MonkeyPa
 
 
 def test_what_does_not_end_is_told_from_what_was_killed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(judging, "RUN_MOST_S", 1)
+    monkeypatch.setattr(judging, "MAX_RUN_S", 1)
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "__init__.py").touch()
     (tmp_path / "tests" / "simulation.py").write_text("while True: pass")

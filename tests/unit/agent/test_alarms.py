@@ -54,8 +54,8 @@ def test_an_arbiter_stays_away_while_its_process_is_restarted() -> None:
 
 def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.b.service.step_aside()
-    monkeypatch.setattr(world.b.hot, "alarms", list)
-    monkeypatch.setattr(world.b.hot, "snapshot", None)
+    monkeypatch.setattr(world.b.heartbeat, "alarms", list)
+    monkeypatch.setattr(world.b.heartbeat, "snapshot", None)
     assert world.b.service.periodic_jobs()["alarms"][1]() == "1 alarms"
 
 

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.interfaces.other_managers import OtherManager
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.peer.rpc import SealProblem
 from flask_hsmx_cluster.preflight import runner
-from tests.unit.gateways import FakeHot, Stop, World, deliver, full_disk, hold_s, port, settings_of_one
+from tests.unit.gateways import FakeHeartbeat, Stop, World, deliver, full_disk, hold_s, port, settings_of_one
 
 # -- settings -----------------------------------------------------------------------------------------------------
 
@@ -36,10 +36,10 @@ def test_the_other_gateway_is_told_of_a_change_before_it_is_in_force_anywhere(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It asks for the former addresses still: that these are silent must not look like a death."""
-    there = world.b.hot
+    there = world.b.heartbeat
     seen: list[int] = []
-    apply = world.a.hot.apply
-    monkeypatch.setattr(world.a.hot, "apply", lambda membership: (seen.append(there.expected), apply(membership)))
+    apply = world.a.heartbeat.apply
+    monkeypatch.setattr(world.a.heartbeat, "apply", lambda membership: (seen.append(there.expected), apply(membership)))
     world.edited("A", boot_hold_s=7)
     assert seen and seen[0] == 1
 
@@ -72,16 +72,16 @@ def test_members_do_not_come_and_go_by_editing(world: World) -> None:
 def test_a_new_virtual_ip_that_somebody_has_is_refused(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     settings["virtual_ips"][0]["address"] = "10.0.0.101/24"
-    world.a.hot.stranger = "02:66:66:66:66:66"
+    world.a.heartbeat.stranger = "02:66:66:66:66:66"
     with pytest.raises(ChecksFailed) as failed:
         world.a.service.propose(settings, 2)
     assert failed.value.findings[0].key == "virtual_ip_in_use"
-    world.a.hot.stranger = ""
+    world.a.heartbeat.stranger = ""
     assert world.a.service.propose(settings, 2)["delivered"]
 
 
 def test_what_does_not_fit_the_other_gateway_is_refused_on_both(world: World) -> None:
-    world.b.hot.own_ports = [port for port in world.b.hot.own_ports if port["name"] != "backup0"]
+    world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "backup0"]
     with pytest.raises(ChecksFailed, match="no network port backup0"):
         world.edited("A", boot_hold_s=7)
     assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
@@ -90,14 +90,14 @@ def test_what_does_not_fit_the_other_gateway_is_refused_on_both(world: World) ->
 @pytest.mark.parametrize("name", ["A", "B"])
 def test_a_kernel_that_refuses_leaves_the_former_settings(world: World, name: str) -> None:
     gateway = world.gateways[name]
-    gateway.hot.refuse = "No buffer space"
-    real = gateway.hot.apply
+    gateway.heartbeat.refuse = "No buffer space"
+    real = gateway.heartbeat.apply
 
     def refuse_new_only(membership: Any) -> None:
-        gateway.hot.refuse = "No buffer space" if membership.revision == 3 else ""
+        gateway.heartbeat.refuse = "No buffer space" if membership.revision == 3 else ""
         real(membership)
 
-    gateway.hot.apply = refuse_new_only  # type: ignore[method-assign]
+    gateway.heartbeat.apply = refuse_new_only  # type: ignore[method-assign]
     with pytest.raises(ClusterError, match="No buffer space"):
         world.gateways[name].service.propose(
             {**world.a.service.settings()["settings"], "advanced": {"boot_hold_s": 7}}, 2
@@ -131,7 +131,7 @@ def test_a_returning_gateway_fetches_by_itself(world: World) -> None:
 
 def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(world: World) -> None:
     world.cut = True
-    world.a.hot.own_ports[0]["addresses"].append("10.20.0.1/24")
+    world.a.heartbeat.own_ports[0]["addresses"].append("10.20.0.1/24")
     told = world.a.service.settings()
     world.a.service.propose({**told["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
     world.cut = False
@@ -145,7 +145,7 @@ def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(
     for ask in (world.a.service.failover, world.b.service.failover, lambda: world.a.service.maintenance(True)):
         with pytest.raises(RequestRefused, match="has other settings"):
             ask()
-    world.b.hot.own_ports[0]["addresses"].append("10.20.0.2/24")
+    world.b.heartbeat.own_ports[0]["addresses"].append("10.20.0.2/24")
     assert deliver(world.a) == "same" and deliver(world.b) == "same"
     for gateway in (world.a, world.b):
         assert not gateway.service.status()["alarms"]
@@ -217,7 +217,7 @@ def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeyp
     world.tap = lambda _to, _path, deliver: deliver()
     with monkeypatch.context() as disk:
         disk.setattr(NodeStore, "save_heads", full)
-        assert world.restart("B").hot.role == "passive"
+        assert world.restart("B").heartbeat.role == "passive"
     deliver(world.a)
     assert hold_s(world.b) == 7 and world.b.store.heads().prepared is None
 
@@ -227,10 +227,10 @@ def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeyp
 
 def test_failover_from_either_side(world: World) -> None:
     assert world.b.service.failover()["took_ms"] == 1.0  # relayed to the active
-    assert (world.a.hot.role, world.b.hot.role) == ("passive", "active")
+    assert (world.a.heartbeat.role, world.b.heartbeat.role) == ("passive", "active")
     world.b.service.failover()
-    assert (world.a.hot.role, world.b.hot.role) == ("active", "passive")
-    world.b.hot.role = "standalone"
+    assert (world.a.heartbeat.role, world.b.heartbeat.role) == ("active", "passive")
+    world.b.heartbeat.role = "standalone"
     with pytest.raises(RequestRefused, match="not ready"):
         world.a.service.failover()
 
@@ -248,25 +248,29 @@ def test_an_upgraded_gateway_is_asked_and_answered_where_that_cannot_be_written(
 
 def test_settings_that_a_late_port_kept_out_of_force_come_into_force_with_it(world: World) -> None:
     """At boot a port may come up later than the agent: the gateway must not stay out of its cluster for that."""
-    hot, job = world.b.hot, world.b.service.periodic_jobs()["put settings in force"][1]
+    heartbeat, job = world.b.heartbeat, world.b.service.periodic_jobs()["put settings in force"][1]
     assert job() == "in force"
-    hot.membership, hot.refuse = None, "There is no port lan0 on this gateway."
+    heartbeat.membership, heartbeat.refuse = None, "There is no port lan0 on this gateway."
     world.b.service.start()
-    assert "no port lan0" in (job() or "") and hot.membership is None
-    hot.refuse = ""
-    assert job() == "in force" and hot.membership == world.b.service.membership()
-    applied = len(hot.applied)
-    assert job() == "in force" and len(hot.applied) == applied, "once"
+    assert "no port lan0" in (job() or "") and heartbeat.membership is None
+    heartbeat.refuse = ""
+    assert job() == "in force" and heartbeat.membership == world.b.service.membership()
+    applied = len(heartbeat.applied)
+    assert job() == "in force" and len(heartbeat.applied) == applied, "once"
 
 
 def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -> None:
-    service, hot = world.b.service, world.b.hot
+    service, heartbeat = world.b.service, world.b.heartbeat
 
     def alarms() -> list[str]:
         return [alarm["key"] for alarm in service.status()["alarms"]]
 
     assert "settings_not_in_force" not in alarms()
-    hot.membership, hot.role, hot.refuse = None, "standalone", "There is no port lan0 on this gateway."
+    heartbeat.membership, heartbeat.role, heartbeat.refuse = (
+        None,
+        "standalone",
+        "There is no port lan0 on this gateway.",
+    )
     service.start()
     found = service.status()
     assert found["node"]["role"] == "standalone" and found["node"]["phase"] == "out_of_force"
@@ -274,18 +278,22 @@ def test_settings_that_are_not_in_force_are_told_with_the_reason(world: World) -
     assert not found["readiness"]["ready"] and "not in force" in found["readiness"]["reasons"][0]
     (alarm,) = found["alarms"]
     assert alarm["severity"] == "critical" and "no port lan0" in alarm["text"] and "Mend it." in alarm["remedy"]
-    hot.refuse = "No buffer space"
+    heartbeat.refuse = "No buffer space"
     job = service.periodic_jobs()["put settings in force"][1]
     job()
     assert "No buffer space" in service.status()["node"]["why"], "the present reason, not the first one"
-    hot.refuse = ""
+    heartbeat.refuse = ""
     job()
     assert alarms() == [] and service.status()["node"]["role"] == "passive"
 
 
 def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> None:
-    service, hot = world.b.service, world.b.hot
-    hot.membership, hot.role, hot.refuse = None, "standalone", "There is no port lan0 on this gateway."
+    service, heartbeat = world.b.service, world.b.heartbeat
+    heartbeat.membership, heartbeat.role, heartbeat.refuse = (
+        None,
+        "standalone",
+        "There is no port lan0 on this gateway.",
+    )
     service.start()
     service.leave(force=True)
     found = service.status()
@@ -295,10 +303,10 @@ def test_who_has_left_meanwhile_has_no_settings_to_be_in_force(world: World) -> 
 def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
     assert world.b.service.maintenance(True, 600) == {"on": True, "left_s": 600}
     world.restart("B")
-    assert 590 < world.b.hot.maintenance_left_s <= 600
+    assert 590 < world.b.heartbeat.maintenance_left_s <= 600
     world.b.store.set_maintenance_until(Moment.after(-5))
     world.restart("B")
-    assert world.b.hot.maintenance_left_s == 0
+    assert world.b.heartbeat.maintenance_left_s == 0
     world.b.service.periodic_jobs()["housekeeping"][1]()
     assert world.b.store.maintenance_until() is None
     world.b.service.maintenance(True, 600)
@@ -309,7 +317,7 @@ def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
 def test_after_a_reboot_a_clock_that_went_back_does_not_prolong_maintenance_for_ever(world: World) -> None:
     world.b.store.set_maintenance_until(replace(Moment.after(4000 * 86400), boot_id="another"))
     world.restart("B")
-    assert world.b.hot.maintenance_left_s <= 24 * 3600
+    assert world.b.heartbeat.maintenance_left_s <= 24 * 3600
 
 
 def test_status_has_the_documented_keys(world: World) -> None:
@@ -323,15 +331,15 @@ def test_status_has_the_documented_keys(world: World) -> None:
 
 
 def test_ports_of_both(world: World) -> None:
-    assert world.a.service.ports() == {"ports": world.a.hot.own_ports}
-    assert world.a.service.peer_ports() == {"ports": world.b.hot.own_ports, "node_name": "B"}
+    assert world.a.service.ports() == {"ports": world.a.heartbeat.own_ports}
+    assert world.a.service.peer_ports() == {"ports": world.b.heartbeat.own_ports, "node_name": "B"}
     world.cut = True
     with pytest.raises(PeerUnavailable):
         world.a.service.peer_ports()
 
 
 def test_living_links_go_first_from_own_addresses(world: World) -> None:
-    world.a.hot.path_states = {"sync": "down", "backup": "up"}
+    world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     world.posted.clear()
     world.a.service.peer_ports()
     routes = world.posted[0][0]
@@ -340,13 +348,13 @@ def test_living_links_go_first_from_own_addresses(world: World) -> None:
 
 def test_preflight_of_a_formed_and_an_unformed_gateway(world: World) -> None:
     for gateway in (world.a, world.b):
-        gateway.hot.path_states = {"sync": "up", "backup": "up"}
+        gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     report = world.a.service.preflight()
     assert report["findings"] == [] and all(check["ok"] for check in report["checked"])
     assert {"settings", "carrier", "virtual_ip", "disk"} <= {check["key"] for check in report["checked"]}
     world.b.service.leave()
     assert [check["key"] for check in world.b.service.preflight()["checked"]] == ["disk", "files"]
-    world.b.hot.own_ports[0]["carrier"] = False
+    world.b.heartbeat.own_ports[0]["carrier"] = False
     entered = settings_of_one(
         virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
         links=[{"kind": "sync", "ends": {"": {"port": "sync0", "address": "10.9.0.2/24"}}}],
@@ -369,7 +377,7 @@ def test_peer_messages_that_are_none_are_counted(world: World) -> None:
     for message in (b"junk", b"HSMs" + bytes(200)):
         with pytest.raises(RequestRefused, match="not accepted"):
             world.a.service.peer(base64.b64encode(message).decode(), "127.0.0.1")
-    assert world.a.service._exchange.refused[SealProblem.MALFORMED] == 1
+    assert world.a.service._rpc.refused[SealProblem.MALFORMED] == 1
     assert world.a.service.status()["counters"]["peer_refused_malformed"] == 1
 
 
@@ -388,7 +396,7 @@ def test_an_answer_of_the_other_gateway_that_nobody_could_show_is_none(
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", lambda _sealed, _request: answer)
     with pytest.raises(PeerUnavailable, match="cannot be read"):
-        world.a.service._exchange.ask("hello")
+        world.a.service._rpc.ask("hello")
 
 
 STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ffff:192.0.2.9"]
@@ -400,7 +408,7 @@ def test_a_gateway_asks_from_its_link_addresses_only(world: World, address: str)
     world.tap = lambda to, path, deliver: world.answer_from(address) if path.endswith("/peer") else deliver()
     with pytest.raises(ClusterError, match="address that is not"):
         world.b.service.failover()
-    assert world.a.hot.role == "active"
+    assert world.a.heartbeat.role == "active"
 
 
 @pytest.mark.parametrize("address", ["10.9.0.2", "::ffff:10.9.0.2", "127.0.0.1", "::1"])
@@ -415,16 +423,16 @@ def test_replayed_peer_messages_are_refused(world: World) -> None:
     world.b.service.failover()
     with pytest.raises(RequestRefused, match="not accepted"):
         world.a.service.peer(base64.b64encode(relayed).decode(), "127.0.0.1")
-    assert world.a.hot.role == "active"
+    assert world.a.heartbeat.role == "active"
 
 
 def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
     node_id = world.b.store.node_id
     world.b.store.close()
-    hot = FakeHot(2)
-    hot.own_ports = [{**port, "mac": port["mac"].replace("02:00", "02:99")} for port in hot.own_ports]
-    clone = world.start("B", hot)
-    assert hot.membership is None and not clone.service.settings()["formed"]
+    heartbeat = FakeHeartbeat(2)
+    heartbeat.own_ports = [{**port, "mac": port["mac"].replace("02:00", "02:99")} for port in heartbeat.own_ports]
+    clone = world.start("B", heartbeat)
+    assert heartbeat.membership is None and not clone.service.settings()["formed"]
     assert [alarm["key"] for alarm in clone.service.status()["alarms"]] == ["foreign_machine"]
     assert "foreign_machine" in clone.event_kinds()
     with pytest.raises(RequestRefused):
@@ -440,7 +448,7 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
             advanced={"preferred": shown},
         )
     )
-    assert clone.store.node_id != node_id and hot.membership is not None
+    assert clone.store.node_id != node_id and heartbeat.membership is not None
     settings = clone.service.settings()["settings"]
     assert node_id not in str(settings) and settings["advanced"]["preferred"] == clone.store.node_id
 
@@ -448,40 +456,40 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
 def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World) -> None:
     world.b.service.maintenance(True, 600)
     world.b.store.close()
-    hot = FakeHot(2)
-    cards, hot.own_ports = hot.own_ports, [port("new0", "02:99:00:00:00:01")]
-    late = world.start("B", hot)
+    heartbeat = FakeHeartbeat(2)
+    cards, heartbeat.own_ports = heartbeat.own_ports, [port("new0", "02:99:00:00:00:01")]
+    late = world.start("B", heartbeat)
     job = late.service.periodic_jobs()["put settings in force"][1]
-    assert "not the machine" in (job() or "") and hot.membership is None
+    assert "not the machine" in (job() or "") and heartbeat.membership is None
     assert late.event_kinds().count("foreign_machine") == 1
-    hot.own_ports = [*hot.own_ports, cards[1]]
-    assert job() == "in force" and hold_s(late) == 3 and hot.maintenance_left_s > 0
+    heartbeat.own_ports = [*heartbeat.own_ports, cards[1]]
+    assert job() == "in force" and hold_s(late) == 3 and heartbeat.maintenance_left_s > 0
     assert late.service.status()["alarms"] == [] and world.a.service.peer_ports()["node_name"] == "B"
 
 
 def test_virtual_devices_say_nothing_about_the_machine(world: World) -> None:
     """Their MACs are others at each boot, and they may be there before any network card is."""
     world.b.store.close()
-    hot = FakeHot(2)
-    hot.own_ports = [{**port("ifb0", "c6:00:00:00:00:01"), "kind": "ifb"}]
-    assert world.start("B", hot).hot.membership is not None
+    heartbeat = FakeHeartbeat(2)
+    heartbeat.own_ports = [{**port("ifb0", "c6:00:00:00:00:01"), "kind": "ifb"}]
+    assert world.start("B", heartbeat).heartbeat.membership is not None
 
 
 def test_a_cloned_disk_whose_network_cards_come_up_late_stays_out(world: World) -> None:
     world.b.store.close()
-    hot = FakeHot(2, refuse="There is no port lan0 on this gateway.")
-    strange, hot.own_ports = [port("lan0", "02:99:00:00:00:01")], []
-    clone = world.start("B", hot)
-    hot.own_ports, hot.refuse = strange, ""
+    heartbeat = FakeHeartbeat(2, refuse="There is no port lan0 on this gateway.")
+    strange, heartbeat.own_ports = [port("lan0", "02:99:00:00:00:01")], []
+    clone = world.start("B", heartbeat)
+    heartbeat.own_ports, heartbeat.refuse = strange, ""
     assert "not the machine" in (clone.service.periodic_jobs()["put settings in force"][1]() or "")
-    assert hot.membership is None and not clone.service.settings()["formed"]
+    assert heartbeat.membership is None and not clone.service.settings()["formed"]
 
 
 def test_a_store_that_cannot_be_put_in_force_at_start_is_told(world: World) -> None:
-    world.b.hot.membership = None
-    world.b.hot.refuse = "No such device"
+    world.b.heartbeat.membership = None
+    world.b.heartbeat.refuse = "No such device"
     world.b.store.close()
-    world.start("B", world.b.hot)
+    world.start("B", world.b.heartbeat)
     assert "apply_failed" in world.b.event_kinds()
 
 

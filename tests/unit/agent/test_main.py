@@ -18,7 +18,7 @@ from flask_hsmx_cluster.agent import main as process
 from flask_hsmx_cluster.errors import NetworkError
 
 def start(service):
-    service._hot.snapshot()
+    service._heartbeat.snapshot()
     raise {error}
 
 process.AgentAPI.start = start

@@ -111,7 +111,7 @@ def test_settings_that_would_come_back_as_others_are_refused(store: NodeStore) -
     other = revisions.draft(before, twice, B, "B", "later", KEY)
     with pytest.raises(revisions.RevisionRefused, match="cannot be stored"):
         store.save_heads(replace(before, conflict=other))
-    store.demand_sound()
+    store.check_integrity()
     assert store.heads() == before
 
 
@@ -202,7 +202,7 @@ def test_a_store_of_the_first_schema_gets_a_place_for_retired_keys(store: NodeSt
     column = "ALTER TABLE pairing ADD COLUMN attempts_left INTEGER NOT NULL DEFAULT 5"
     changed(path, "DROP TABLE retired_key", column, "PRAGMA user_version = 1")
     again = NodeStore(path)
-    again.demand_sound()
+    again.check_integrity()
     assert again.keys() == (KEY,) and again.retired_keys() == ()
     again.set_pairing(PairingState(b"c" * 32, 1e9))
     again.close()
@@ -298,7 +298,7 @@ def test_starting_anew_makes_another_gateway(store: NodeStore) -> None:
     store.identify("machine", MACS)
     node_id = store.node_id
     store.save_heads(heads(), [KEY])
-    store.start_anew("another", MACS)
+    store.reset_identity("another", MACS)
     assert store.node_id != node_id and store.heads() is None and store.keys() == ()
     assert store.identify("another", MACS)
 
@@ -445,7 +445,7 @@ def test_a_store_of_an_earlier_schema_is_upgraded_as_a_whole_or_not_at_all(
     assert changed(path, "PRAGMA user_version") == (earlier,)
     monkeypatch.setattr(models, "UPGRADES", {earlier: upgrade})
     store = NodeStore(path)
-    store.demand_sound()
+    store.check_integrity()
     assert [event["node"] for event in store.events()] == ["A"]
     store.close()
     assert changed(path, "PRAGMA user_version") == (now,)

@@ -15,7 +15,7 @@ from flask_hsmx_cluster import models as m
 from flask_hsmx_cluster.agent.recovery_mode import RecoveryAPI, put_aside
 from flask_hsmx_cluster.agent.store.sqlite import StoreDamaged, StoreError, damaged
 from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerFacts
-from flask_hsmx_cluster.decision.model import MOST_TERM, Heartbeat, MessageType, Role, Term
+from flask_hsmx_cluster.decision.model import MAX_TERM, Heartbeat, MessageType, Role, Term
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, DropReason
 from flask_hsmx_cluster.linux.clock import Moment
@@ -39,7 +39,7 @@ def path(tmp_path: Path) -> Path:
     store.remember_standing(DataFreshness(True, True, "2026-01-01T00:00:00+00:00", ""))
     store.set_maintenance_until(Moment.after(600))
     store.record("created", "info", "A text", ["evidence"])
-    store.demand_sound()
+    store.check_integrity()
     store.close()
     return path
 
@@ -65,7 +65,7 @@ def truncated(share: float) -> Callable[[Path], None]:
         altered("DELETE FROM cluster_key"),
         altered("UPDATE cluster_key SET secret = zeroblob(32)"),
         altered("UPDATE settings_revision SET lease_s = 30"),
-        altered(f"UPDATE reserved_term SET counter = {MOST_TERM + 1}"),
+        altered(f"UPDATE reserved_term SET counter = {MAX_TERM + 1}"),
         altered("UPDATE reserved_term SET counter = -5"),
         altered("UPDATE identity SET node_id = 'zz'"),
         altered("DELETE FROM settings_revision"),
@@ -80,7 +80,7 @@ def truncated(share: float) -> Callable[[Path], None]:
 def test_whatever_is_wrong_with_it_this_gateway_is_no_member(path: Path, harm: Callable[[Path], None]) -> None:
     harm(path)
     with pytest.raises(StoreDamaged) as found:
-        NodeStore(path).demand_sound()
+        NodeStore(path).check_integrity()
     assert "flask cluster agent repair" in found.value.remedy and "stays out" in found.value.message
 
 
@@ -102,7 +102,7 @@ def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
             tried += 1
             store = NodeStore(path)
             with contextlib.closing(store), pytest.raises(StoreDamaged):
-                store.demand_sound()
+                store.check_integrity()
     assert tried > 40
 
 
@@ -118,7 +118,7 @@ def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
         try:
             store = NodeStore(path)
             try:
-                store.demand_sound()
+                store.check_integrity()
                 assert (store.node_id, store.heads(), store.keys()) == before, at
             finally:
                 store.close()
@@ -140,7 +140,7 @@ def test_it_answers_everybody_and_begins_anew_on_request(path: Path) -> None:
     assert left.is_set() and kept.name == "node.sqlite.damaged-1" and kept.exists() and not path.exists()
     assert Path(f"{kept}-wal").exists()
     store = NodeStore(path)
-    store.demand_sound()
+    store.check_integrity()
     assert store.heads() is None, "in no cluster"
     store.close()
     assert put_aside(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
@@ -167,9 +167,9 @@ def test_a_term_that_nobody_can_have_is_no_heartbeat() -> None:
         return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], Challenges())
 
     here, there = codec(b"a" * 16, b"b" * 16), codec(b"b" * 16, b"a" * 16)
-    beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(MOST_TERM, "62" * 16))
+    beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(MAX_TERM, "62" * 16))
     assert here.decode(there.encode(beat, 1, 0.0), 1, 0.0) is DropReason.UNPROVEN, "the highest one is understood"
-    for counter in (MOST_TERM + 1, 2**64 - 1):
+    for counter in (MAX_TERM + 1, 2**64 - 1):
         wrong = replace(beat, term=Term(counter, "62" * 16))
         assert here.decode(there.encode(wrong, 1, 0.0), 1, 0.0) is DropReason.MALFORMED
 
@@ -178,8 +178,8 @@ def test_counters_that_are_nearly_used_up_begin_anew_with_the_next_cluster(path:
     store = NodeStore(path)
     store.forget_cluster()
     assert store.reserved_term() == 20, "others only grow: the next cluster may be the same one"
-    store.reserve_term(MOST_TERM + 5)
-    assert store.reserved_term() == MOST_TERM, "never beyond"
+    store.reserve_term(MAX_TERM + 5)
+    assert store.reserved_term() == MAX_TERM, "never beyond"
     store.forget_cluster()
     assert store.reserved_term() == 0
     store.close()

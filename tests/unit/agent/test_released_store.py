@@ -23,7 +23,7 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
     released, present = NodeStore(tmp_path / "released.sqlite"), NodeStore(tmp_path / "new.sqlite", "gateway-a")
     with BOOT:
         fill(present)
-        released.demand_sound()
+        released.check_integrity()
         assert contents(released) == contents(present)
     for store in (released, present):
         store.close()

@@ -16,7 +16,7 @@ import pytest
 
 from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
-from flask_hsmx_cluster.arbiter.etcd import ANSWER_MOST, Etcd, NoAnswer
+from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.decision import events
@@ -37,7 +37,7 @@ from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, ArbiterProcess
 from tests.etcd import Authority
-from tests.unit.heartbeat.test_status import NOW, session_of
+from tests.unit.heartbeat.test_status import NOW, runtime_of
 from tests.waiting import within
 
 Answer = Callable[[str, dict[str, Any]], bytes | None]
@@ -251,8 +251,8 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
     "a list": (ok([1]), "something else"),
     "nothing of etcd": (ok({}), "something else"),
     "nested": (ok(b"[" * 50_000), "something else"),
-    "huge": (ok(b" " * (ANSWER_MOST + 1)), "more than etcd does"),
-    "a chunk without an end": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * ANSWER_MOST,
+    "huge": (ok(b" " * (MAX_ANSWER + 1)), "more than etcd does"),
+    "a chunk without an end": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
                                "does not speak HTTP"),
     "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "does not speak HTTP"),
     "no length": (b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n", "in time"),
@@ -555,7 +555,7 @@ def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
 @pytest.mark.parametrize("theirs", ArbiterUse)
 @pytest.mark.parametrize("ours", ArbiterUse)
 def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterUse) -> None:
-    showing = {alarm.key: alarm for alarm in alarms(session_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
+    showing = {alarm.key: alarm for alarm in alarms(runtime_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
     assert ("arbiter_differs" in showing) is (ours is not theirs)
 
 
@@ -567,6 +567,6 @@ def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterU
 def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase, core.arbiter.word = Phase.WAITING, word
-    shown = snapshot(session_of(core), AlarmRegistry(), None, 0, DataFreshness())
+    shown = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
     assert said in shown["node"]["phase_text"]
     assert shown["arbiter"] == (word.name.lower() if word else None)

@@ -75,7 +75,7 @@ def test_it_is_stored(tmp_path: Path) -> None:
     ],
 )  # fmt: skip
 def test_what_is_said(found: dict[str, object] | None, role: str, said: str) -> None:
-    text = words.describe({"preference": found, "node": {"role": role}})
+    text = words.preference_status({"preference": found, "node": {"role": role}})
     assert said in text and bool(text) == bool(said)
 
 

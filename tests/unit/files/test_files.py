@@ -17,10 +17,10 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.files import config, dry_run, rsync, ssh, status
-from flask_hsmx_cluster.files.config import Files, Tree, is_inside, tellable, way
+from flask_hsmx_cluster.files.config import Files, Tree, is_inside, reportable_paths, way
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.state_files import ASIDES_MOST, PeerKeys, StateFiles
+from flask_hsmx_cluster.files.state_files import MAX_ASIDES, PeerKeys, StateFiles
 from flask_hsmx_cluster.files.status import Seen, tree_state
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
@@ -118,8 +118,12 @@ def test_hostile_paths() -> None:
     for path in ("", "/etc/passwd", "..", "a/../../b", "a//b", "./a", "a/", "a\0b", "x" * 2000, "\udc80", None, 7):
         assert not is_inside(path), path
     assert is_inside("a name\nin two lines") and is_inside("..a/b..")
-    assert tellable({b"a", b"\xff"}) is None and tellable(None) is None and tellable({b"b", b"a"}) == ["a", "b"]
-    assert tellable({b"%d" % number for number in range(201)}) is None
+    assert (
+        reportable_paths({b"a", b"\xff"}) is None
+        and reportable_paths(None) is None
+        and reportable_paths({b"b", b"a"}) == ["a", "b"]
+    )
+    assert reportable_paths({b"%d" % number for number in range(201)}) is None
 
 
 def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
@@ -290,7 +294,7 @@ def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
     real = time.gmtime
-    for number in range(ASIDES_MOST + 3):
+    for number in range(MAX_ASIDES + 3):
         seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
         kept.append(places.new_backup("portal"))

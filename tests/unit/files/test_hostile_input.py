@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.puller import PATHS_MOST, Puller, PullResult, merge_paths
+from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_paths
 from flask_hsmx_cluster.files.rsync import Source
 from flask_hsmx_cluster.files.ssh import serve_command
 from flask_hsmx_cluster.files.state_files import PeerKeys, StateFiles
@@ -187,7 +187,7 @@ def test_half_a_file_that_nobody_sends_any_more_does_not_lie_about(pair: Pair) -
 
 
 def test_however_much_is_said_to_have_changed_what_is_remembered_is_bounded() -> None:
-    paths = [str(one) for one in range(PATHS_MOST)]
+    paths = [str(one) for one in range(MAX_PATHS)]
     assert merge_paths(set(), paths) == set(paths) == merge_paths({"0"}, paths)
     assert merge_paths({"other"}, paths) is None
     assert merge_paths(None, ["a"]) is None and merge_paths({"a"}, None) is None

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.files.config import STAGING, Tree, rsync_rules
 from flask_hsmx_cluster.files.puller import Puller, PullResult
 from flask_hsmx_cluster.files.rsync import Source, serve_text
 from flask_hsmx_cluster.files.ssh import serve_command
-from flask_hsmx_cluster.files.state_files import ASIDES_MOST, StateFiles
+from flask_hsmx_cluster.files.state_files import MAX_ASIDES, StateFiles
 from tests.waiting import within
 
 RSYNC = shutil.which("rsync") or ""
@@ -91,7 +91,7 @@ def test_what_only_this_gateway_had_outlasts_any_number_of_changes_while_deletio
     (gateway.there / "changed").write_text("theirs")
     result = gateway.pull()
     assert result.asks == 9 and (gateway.here / "changed").read_text() == "theirs"
-    for number in range(ASIDES_MOST + 3):
+    for number in range(MAX_ASIDES + 3):
         (gateway.there / "changed").write_text("x" * number)
         assert gateway.pull("changed").asks == 9
     assert gateway.asides() == [{"changed": "ours"}]
@@ -159,7 +159,7 @@ def test_where_it_is_kept_is_said_until_it_is_gone(gateway: Gateway) -> None:
 
 
 def test_each_time_is_kept_for_itself_and_the_last_ten_are(gateway: Gateway) -> None:
-    for number in range(ASIDES_MOST + 3):
+    for number in range(MAX_ASIDES + 3):
         gateway.become_active()
         (gateway.here / "own").write_text(str(number))
         gateway.become_passive()
@@ -167,7 +167,7 @@ def test_each_time_is_kept_for_itself_and_the_last_ten_are(gateway: Gateway) -> 
         gateway.become_active()
         gateway.become_passive()
         gateway.pull()  # nothing differs: nothing is kept, and nothing makes room for it
-    assert {one["own"] for one in gateway.asides()} == {str(number) for number in range(3, ASIDES_MOST + 3)}
+    assert {one["own"] for one in gateway.asides()} == {str(number) for number in range(3, MAX_ASIDES + 3)}
 
 
 def test_without_room_to_keep_what_is_ours_nothing_is_overwritten(
@@ -192,7 +192,7 @@ def test_a_pass_ends_before_the_disk_is_full(
     gateway.pull()  # the first one is always of the whole
     (gateway.there / "big").write_bytes(os.urandom(4_000_000))
     free = iter([10**12] if not paths else [])
-    monkeypatch.setattr(pullers, "_free", lambda _path: next(free, dry_run.ROOM_LEFT - 1))
+    monkeypatch.setattr(pullers, "_free", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
     result = gateway.pull(*paths)
     assert "disk is nearly full" in result.error and result.remedy
     monkeypatch.undo()

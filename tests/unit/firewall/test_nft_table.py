@@ -144,7 +144,7 @@ def test_new_addresses_are_let_in_before_they_are_tried(
         return ""
 
     for number, gateway in ((1, world.a), (2, world.b)):
-        gateway.hot.own_ports.append(port("new0", f"02:00:00:00:07:0{number}", f"10.7.0.{number}/24"))
+        gateway.heartbeat.own_ports.append(port("new0", f"02:00:00:00:07:0{number}", f"10.7.0.{number}/24"))
     found = world.a.service.settings()
     for end in found["settings"]["links"][1]["ends"].values():
         end.update(port="new0", address=end["address"].replace("10.8.", "10.7."))
@@ -180,7 +180,7 @@ def test_a_kernel_that_cannot_be_read_is_said(world: World, monkeypatch: pytest.
 @pytest.fixture
 def heard(world: World) -> World:
     for gateway in (world.a, world.b):
-        gateway.hot.path_states = {"sync": "up", "backup": "up"}
+        gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     return world
 
 
@@ -207,7 +207,7 @@ def test_where_nothing_listens_for_files_nothing_is_said(heard: World, monkeypat
 
 
 def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(heard: World) -> None:
-    heard.b.hot.path_states["backup"] = "down"
+    heard.b.heartbeat.path_states["backup"] = "down"
     (found,) = texts(heard)
     assert found.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
 
@@ -226,9 +226,9 @@ def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
 
 
 def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    exchange = heard.b.service._exchange
+    rpc = heard.b.service._rpc
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
-        exchange.handle("try_ports", lambda *_, answer=answer: answer)  # type: ignore[misc]
+        rpc.handle("try_ports", lambda *_, answer=answer: answer)  # type: ignore[misc]
         assert any("its answer cannot be read" in text for text in texts(heard))
 
 

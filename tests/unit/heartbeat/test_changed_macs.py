@@ -8,10 +8,10 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.evidence import FORMER_MAC_S
-from flask_hsmx_cluster.decision.failure_detection import SIGNS_WITHIN_S, UNSIGNED_MOST
+from flask_hsmx_cluster.decision.failure_detection import MAX_UNSIGNED, SIGNS_WITHIN_S
 from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
 from flask_hsmx_cluster.linux.netlink import RTM_NEWLINK
-from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, session_of
+from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, runtime_of
 
 NEW, GUEST = bytes.fromhex("020000001100"), bytes.fromhex("02eeeeeeeeee")
 
@@ -81,10 +81,10 @@ def test_one_frame_of_a_guest_is_an_alarm_even_during_a_change(watcher: Watcher)
 
 def test_many_macs_are_one_alarm_and_few_are_kept(watcher: Watcher) -> None:
     assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
-    assert len(watcher.said) == 1 and len(watcher.core.ports["lan0"].unsigned) <= UNSIGNED_MOST
+    assert len(watcher.said) == 1 and len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
 
 
 def test_the_next_heartbeat_signs_the_new_mac() -> None:
-    session = session_of(core_at(0.0))
-    session.netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
-    assert session._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW and session.stale
+    runtime = runtime_of(core_at(0.0))
+    runtime.netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
+    assert runtime._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW and runtime.stale

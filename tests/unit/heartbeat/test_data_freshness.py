@@ -13,13 +13,13 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Path, Plan, Role, Start, Timing
 from flask_hsmx_cluster.heartbeat.data_freshness import (
-    IN_STEP_EVERY_S,
+    IN_STEP_INTERVAL_S,
     DataFreshness,
     FreshnessTracker,
     seconds_ago,
     standing,
 )
-from tests.unit.heartbeat.test_status import session_of, showing_of
+from tests.unit.heartbeat.test_status import runtime_of, showing_of
 
 NOW = 1000.0
 WALL = datetime(2030, 5, 6, 7, 8, 9, tzinfo=UTC)
@@ -79,12 +79,12 @@ def test_a_gateway_without_another_one_or_without_shared_data_remembers_nothing(
 
 def test_the_disk_is_written_for_news_at_once_and_for_the_time_once_a_minute() -> None:
     written: list[DataFreshness] = []
-    ledger = SimpleNamespace(standing=lambda: DataFreshness(), remember_standing=written.append)
-    keeper = FreshnessTracker(SimpleNamespace(ledger=ledger, keep=lambda _name, job: job()))  # type: ignore[arg-type]
+    store = SimpleNamespace(standing=lambda: DataFreshness(), remember_standing=written.append)
+    keeper = FreshnessTracker(SimpleNamespace(store=store, keep=lambda _name, job: job()))  # type: ignore[arg-type]
     keeper.load()
     core = hears(core_of(), True)
     keeper.tick(core, None, NOW)
-    keeper.tick(core, None, NOW + IN_STEP_EVERY_S - 1)
+    keeper.tick(core, None, NOW + IN_STEP_INTERVAL_S - 1)
     assert len(written) == 1
     hears(core, False, NOW + 1)
     keeper.tick(core, None, NOW + 1)
@@ -92,7 +92,7 @@ def test_the_disk_is_written_for_news_at_once_and_for_the_time_once_a_minute() -
     hears(core, True, NOW + 2)
     keeper.tick(core, None, NOW + 2)
     keeper.known = replace(keeper.known, in_step_at=TEXT)
-    keeper.tick(core, None, NOW + 2 + IN_STEP_EVERY_S)
+    keeper.tick(core, None, NOW + 2 + IN_STEP_INTERVAL_S)
     assert len(written) == 4
 
 
@@ -140,4 +140,4 @@ def test_who_serves_older_data_says_so_until_the_other_one_follows(monkeypatch: 
 
 def told(core: Core, monkeypatch: pytest.MonkeyPatch, known: DataFreshness) -> tuple[dict[str, Any], Any]:
     """Return the alarms, and what the status says of the data, five seconds after the start."""
-    return showing_of(session_of(core), NOW + 5, known, monkeypatch)
+    return showing_of(runtime_of(core), NOW + 5, known, monkeypatch)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.decision.model import (
-    MOST_TERM,
+    MAX_TERM,
     ArbiterUse,
     Cause,
     CauseKind,
@@ -58,7 +58,7 @@ beats = st.builds(
     role=st.sampled_from(Role),
     term=st.builds(
         Term,
-        st.integers(0, MOST_TERM),
+        st.integers(0, MAX_TERM),
         st.binary(min_size=16, max_size=16).map(bytes.hex).filter(lambda text: set(text) != {"0"}),
     ),
     motive=st.sampled_from(HandoverReason),

@@ -32,8 +32,8 @@ def notes() -> list[tuple[Any, ...]]:
 
 @pytest.fixture
 def loop(notes: list[tuple[Any, ...]]) -> HeartbeatLoop:
-    clerk: Any = SimpleNamespace(record=lambda *words: notes.append(words))
-    return HeartbeatLoop(clerk, TermMemory(Path("/nowhere")), 5555)
+    writer: Any = SimpleNamespace(record=lambda *words: notes.append(words))
+    return HeartbeatLoop(writer, TermMemory(Path("/nowhere")), 5555)
 
 
 def direct(loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -49,14 +49,14 @@ def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
     applied: list[Any] = []
     monkeypatch.setattr(loop, "_apply", applied.append)
     old: Any = SimpleNamespace()
-    loop._session = SimpleNamespace(membership=old)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     with loop._applying:
         thread = threading.Thread(target=loop._reapply, args=(old,))
         thread.start()
-        loop._session = None
+        loop._runtime = None
     thread.join(2)
     assert not applied
-    loop._session = SimpleNamespace(membership=old)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     loop._reapply(old)
     assert applied == [old]
 
@@ -70,9 +70,9 @@ def test_a_reference_is_asked_for_once_a_port_has_an_address_beside_it(
     monkeypatch.setattr(heartbeat_loop, "ports_now", list)
     monkeypatch.setattr(topology, "asked_of", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {})
     membership: Any = SimpleNamespace(settings=None)
-    loop._session = SimpleNamespace(stale=False)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
     loop._look_for_references(membership)
-    assert loop._session is not None and loop._session.stale is there
+    assert loop._runtime is not None and loop._runtime.stale is there
 
 
 @pytest.mark.parametrize("renewed_at", [None, 1000.0])
@@ -81,7 +81,7 @@ def test_a_change_does_not_bring_addresses_that_still_wait(loop: HeartbeatLoop, 
     done: list[Any] = []
     lease = SimpleNamespace(addresses=[], routes=[])
     core = SimpleNamespace(role=Role.ACTIVE, renewed_at=renewed_at, term="its term")
-    new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_reign=done.append)
+    new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_term=done.append)
     new.holds, new.reconcile = lambda: NodeRuntime.holds(new), lambda: done.append("reconciled")
     loop._carry_over(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
@@ -96,12 +96,12 @@ def test_settings_that_cannot_be_applied_again_are_tried_until_they_can_and_told
         raise NetworkError("There is no port lan0 on this gateway.", "")
 
     monkeypatch.setattr(loop, "_apply", fail)
-    session: Any = SimpleNamespace(membership=SimpleNamespace(), stale=False)
-    loop._session = session
+    runtime: Any = SimpleNamespace(membership=SimpleNamespace(), stale=False)
+    loop._runtime = runtime
     for _ in range(3):
-        session.stale = False
-        loop._reapply(session.membership)
-        assert session.stale, "it is tried again"
+        runtime.stale = False
+        loop._reapply(runtime.membership)
+        assert runtime.stale, "it is tried again"
     assert [note[0] for note in notes] == ["apply_failed"]
 
 
@@ -117,7 +117,7 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
         asked.set()
 
     core = SimpleNamespace(active=active, plan=SimpleNamespace(peer_name="gw-b"))
-    loop._session = SimpleNamespace(core=core, tell=tell)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=core, tell=tell)  # type: ignore[assignment]
     results: list[Any] = []
     first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
     first.start()
@@ -144,22 +144,22 @@ def test_a_full_disk_keeps_no_gateway_out_of_its_cluster() -> None:
         def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:
             self.events.append(kind)
 
-    ledger = FullDisk()
-    clerk = StoreWriter(ledger)  # type: ignore[arg-type]
-    first, last = stock_terms(clerk)
+    store = FullDisk()
+    writer = StoreWriter(store)  # type: ignore[arg-type]
+    first, last = stock_terms(writer)
     assert first > 40 and last == first - 1, "none of them counts as reserved"
-    clerk.close()
-    assert ledger.events == ["terms_not_reserved"]
+    writer.close()
+    assert store.events == ["terms_not_reserved"]
 
 
 def test_whoever_waits_for_a_role_is_told_before_the_disk_is_waited_for() -> None:
     order: list[str] = []
-    ledger = SimpleNamespace(store_event=lambda kind, *_rest: order.append(f"written: {kind}"))
-    clerk = StoreWriter(ledger)  # type: ignore[arg-type]
-    clerk.when("active", lambda: order.append("told"))
-    clerk.record("passive", "info", "Became passive.")
-    clerk.record("active", "info", "Became active.")
-    clerk.close()
+    store = SimpleNamespace(store_event=lambda kind, *_rest: order.append(f"written: {kind}"))
+    writer = StoreWriter(store)  # type: ignore[arg-type]
+    writer.when("active", lambda: order.append("told"))
+    writer.record("passive", "info", "Became passive.")
+    writer.record("active", "info", "Became active.")
+    writer.close()
     assert order == ["written: passive", "told", "written: active"]
 
 
@@ -178,16 +178,16 @@ def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.M
 
         return write
 
-    clerk = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
-    clerk.keep("reign", job("the reign before"))
+    writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
+    writer.keep("reign", job("the reign before"))
     assert tried.wait(5)
-    clerk.keep("reign", job("the reign"))
+    writer.keep("reign", job("the reign"))
     full[0] = False
     assert written.wait(5)
     full[0] = True
-    clerk.keep("terms", job("terms"))
+    writer.keep("terms", job("terms"))
     full[0] = False
-    clerk.close()
+    writer.close()
     assert order in (["the reign", "terms"], ["the reign before", "the reign", "terms"])
 
 
@@ -201,17 +201,17 @@ def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypa
             raise StoreError("The node store cannot be written: disk full")
         written.set()
 
-    clerk = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
+    writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
 
     def event() -> None:
         """There is always one more."""
         if not written.wait(0.001):
-            clerk.do(event)
+            writer.do(event)
 
-    clerk.do(event)
-    clerk.keep("reign", write)
+    writer.do(event)
+    writer.keep("reign", write)
     assert written.wait(5)
-    clerk.close()
+    writer.close()
 
 
 def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_of_the_one_before(
@@ -228,7 +228,7 @@ def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_o
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
     loop._listen_to_children()
     far.send(b"x")
-    assert [reader.args for reader in loop._poll.wait(5)] == [(number,)]  # type: ignore[attr-defined]
+    assert [reader.args for reader in loop._selector.wait(5)] == [(number,)]  # type: ignore[attr-defined]
     for one in (theirs, far):
         one.close()
     os.close(number)
@@ -239,7 +239,7 @@ def test_the_loop_is_woken_only_for_health_reports_that_matter(
 ) -> None:
     direct(loop, monkeypatch)
     disk, health, reports = Cause(CauseKind.DISK), Health(), []
-    loop._session = SimpleNamespace(core=SimpleNamespace(health=health), tell=reports.append)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=SimpleNamespace(health=health), tell=reports.append)  # type: ignore[assignment]
     for bad in (False, True, False):
         loop.report_health(disk, bad)
         health.report(disk, bad, 0.0)

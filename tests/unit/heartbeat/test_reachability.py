@@ -13,7 +13,7 @@ from flask_hsmx_cluster.heartbeat import reachability
 from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
 from flask_hsmx_cluster.linux.address_lease import SharedAddress, SharedRoute
 from flask_hsmx_cluster.linux.netlink import KernelAddress, KernelRoute
-from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, session_of
+from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, runtime_of
 
 SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_interface("10.0.0.100/24").network)
 
@@ -22,15 +22,15 @@ class Gateway:
     """A session, with the wire and the kernel around it."""
 
     def __init__(self):
-        self.session = session = session_of(core_at(0.0))
-        self.core, self.port = session.core, session.watched["lan0"]
+        self.runtime = runtime = runtime_of(core_at(0.0))
+        self.core, self.port = runtime.core, runtime.watched["lan0"]
         self.core.ports["lan0"].carrier = True
-        session.lease.addresses = session.lease.networks = [SHARED]
-        session.lease.routes = []
-        session.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
-        session.requests.route_to = lambda to: self.route(to) if to[0] == 10 else self.default
+        runtime.lease.addresses = runtime.lease.networks = [SHARED]
+        runtime.lease.routes = []
+        runtime.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
+        runtime.requests.route_to = lambda to: self.route(to) if to[0] == 10 else self.default
         self.default = KernelRoute(9)
-        session.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
+        runtime.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
         self.answering, self.forwards, self.asked = True, True, []
         wire = SimpleNamespace(
@@ -48,7 +48,7 @@ class Gateway:
 
     def tick(self, seconds):
         for _ in range(seconds):
-            self.reachability.tick(self.session)
+            self.reachability.tick(self.runtime)
         return " ".join(alarm.text for alarm in self.reachability.alarms)
 
 
@@ -89,7 +89,7 @@ def test_who_cannot_ask_says_nothing(gateway, lacks):
     evidence = gateway.core.ports["lan0"]
     evidence.carrier, evidence.unanswered = lacks != "carrier", 3 * (lacks == "ARP")
     if lacks == "own address":
-        gateway.session.reconciler.own = []
+        gateway.runtime.reconciler.own = []
     gateway.tick(20)
     assert not gateway.port.mute
 
@@ -112,7 +112,7 @@ def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
 
 def test_a_second_port_in_the_same_network_moves_nothing(gateway):
     gateway.be(Role.ACTIVE)
-    gateway.session.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
+    gateway.runtime.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = lambda guest: KernelRoute(3)
     assert "another port" in gateway.tick(2) and not gateway.core.health.causes
 
@@ -155,7 +155,7 @@ def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, de
 )
 def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, severities):
     route = SharedRoute(ip_network("192.0.2.1/32"), ip_address("10.0.0.9"), SHARED.interface.ip, 2)
-    gateway.session.lease.routes, gateway.default = [route], found
+    gateway.runtime.lease.routes, gateway.default = [route], found
     gateway.be(Role.ACTIVE)
     gateway.tick(4)
     assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
@@ -170,13 +170,13 @@ def test_the_uplink_may_be_closed(gateway):
 
 
 def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
-    own, seen = gateway.session.reconciler.own, []
-    for gateway.session.reconciler.own in (own, [], own):
+    own, seen = gateway.runtime.reconciler.own, []
+    for gateway.runtime.reconciler.own in (own, [], own):
         seen.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
     assert seen == [False, True, False]
 
 
 def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addresses(gateway):
-    gateway.session.enslaved = {"lan0": "bridge", "sync0": "bond"}
+    gateway.runtime.enslaved = {"lan0": "bridge", "sync0": "bond"}
     assert gateway.tick(1) == "Port lan0 is part of a bridge: its addresses serve nobody."
     assert gateway.core.health.causes == {Cause(CauseKind.ENSLAVED)}

@@ -18,15 +18,15 @@ from scapy.layers.inet6 import (
 )
 
 from flask_hsmx_cluster.decision.model import NEVER
-from flask_hsmx_cluster.heartbeat import router_advertiser, runtime, topology
+from flask_hsmx_cluster.heartbeat import router_advertiser, topology
 from flask_hsmx_cluster.heartbeat.router_advertiser import (
     ANSWER_WITHIN_S,
     APART_S,
     AT_ONCE,
     FIRST,
-    FIRST_EVERY_S,
-    LEAST_S,
-    MOST_S,
+    FIRST_INTERVAL_S,
+    MAX_S,
+    MIN_S,
     OTHERS_KEPT,
     AdvertisedPort,
     Advertiser,
@@ -44,7 +44,7 @@ from flask_hsmx_cluster.linux.router_advertisement import (
     virtual_link_local,
 )
 from flask_hsmx_cluster.networks.config import Network
-from tests.unit.heartbeat.test_runtime import core_at, session_of
+from tests.unit.heartbeat.test_runtime import core_at, runtime_of
 from tests.unit.settings.test_rules import GOOD
 
 MAC = bytes.fromhex("020000000001")
@@ -196,12 +196,12 @@ def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(for
     advertiser = Advertiser({"lan2": port()}, wire)
     assert wire.listens == [2] and advertiser.deadline() == NEVER
     advertiser.start(1000.0)
-    times = run(advertiser, 1000.0, 1000.0 + 10 * MOST_S)
-    assert times[:FIRST] == [1000.0 + at * FIRST_EVERY_S for at in range(FIRST)]
+    times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_S)
+    assert times[:FIRST] == [1000.0 + at * FIRST_INTERVAL_S for at in range(FIRST)]
     gaps = [later - one for one, later in zip(times[FIRST - 1 :], times[FIRST:], strict=False)]
-    assert gaps and all(LEAST_S <= gap <= MOST_S for gap in gaps)
+    assert gaps and all(MIN_S <= gap <= MAX_S for gap in gaps)
     assert wire.sent == [(2, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})] * len(times)
-    assert ROUTER_LIFETIME_S >= 3 * MOST_S, "two that are lost take no router away"
+    assert ROUTER_LIFETIME_S >= 3 * MAX_S, "two that are lost take no router away"
 
 
 @pytest.mark.parametrize("after", [0.0, 1.0, 2.9, 100.0])
@@ -209,12 +209,12 @@ def test_guests_who_ask_are_answered_soon_and_not_too_often(forwarding: SimpleNa
     wire = Wire()
     advertiser = Advertiser({"lan2": port(), "lan3": port(3)}, wire)
     advertiser.start(1000.0)
-    last = run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_EVERY_S)[-1]
+    last = run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_INTERVAL_S)[-1]
     wire.sent.clear()
     for at in range(50):  # a whole school class
         wire.heard = [Solicitation(2), Solicitation(9)]
         advertiser.receive(last + after + at / 1000)
-    (answered,) = run(advertiser, last + after, last + after + LEAST_S / 2)
+    (answered,) = run(advertiser, last + after, last + after + MIN_S / 2)
     assert [index for index, _lifetime, _networks in wire.sent] == [2]
     assert max(after, APART_S) <= answered - last <= max(after + 0.05 + ANSWER_WITHIN_S, APART_S)
 
@@ -251,7 +251,7 @@ def test_a_gateway_that_does_not_forward_is_no_router(forwarding: SimpleNamespac
     advertiser.start(1000.0)
     advertiser.step(1000.0)
     forwarding.on = True
-    advertiser.step(1000.0 + FIRST_EVERY_S)
+    advertiser.step(1000.0 + FIRST_INTERVAL_S)
     assert [lifetime for _index, lifetime, _networks in wire.sent] == [0, ROUTER_LIFETIME_S]
 
 
@@ -277,7 +277,7 @@ def test_what_the_kernel_refuses_is_tried_again_and_told(forwarding: SimpleNames
 def active(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
     advertiser = Advertiser({one.device: one for one in ports}, wire)
     advertiser.start(1000.0)
-    run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_EVERY_S)
+    run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_INTERVAL_S)
     wire.sent.clear()
     return advertiser
 
@@ -301,12 +301,12 @@ def test_who_ends_with_nobody_to_follow_takes_leave_and_ends_no_network(forwardi
 def test_a_gateway_that_ends_asks_whether_the_other_one_is_there(
     forwarding: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, heard_s: float | None, leaves: bool
 ) -> None:
-    monkeypatch.setattr(runtime, "boot_time_s", lambda: 2000.0)
+    monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", lambda: 2000.0)
     wire, core = Wire(), core_at(1000.0)
-    session = session_of(core)
-    session.advertiser = active(wire, port())
+    runtime = runtime_of(core)
+    runtime.advertiser = active(wire, port())
     core.peer_at = None if heard_s is None else 2000.0 - heard_s
-    session.take_leave()
+    runtime.take_leave()
     assert bool(wire.sent) is leaves
 
 
@@ -314,17 +314,17 @@ def test_changed_settings_take_leave_of_what_is_gone_only(forwarding: SimpleName
     wire = Wire()
     both = replace(TOLD, prefixes=(*TOLD.prefixes, Prefix(STAFF, True)))
     former = active(wire, port(2), port(3), port(4, both))
-    now = 1000.0 + FIRST * FIRST_EVERY_S
+    now = 1000.0 + FIRST * FIRST_INTERVAL_S
     last_words, wire = wire.sent, Wire()
     advertiser = Advertiser({"lan2": port(2), "lan4": port(4), "lan5": port(5)}, wire)
     advertiser.succeed(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
-    run(advertiser, now, now + FIRST * FIRST_EVERY_S)
+    run(advertiser, now, now + FIRST * FIRST_INTERVAL_S)
     lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S, "2001:db8:6::": 0})
     lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})
     assert sorted(wire.sent, key=str) == [lan4] * FIRST + [lan5] * FIRST, "lan2 goes on as it was"
     wire.sent.clear()
-    run(advertiser, now, now + 2 * MOST_S)
+    run(advertiser, now, now + 2 * MAX_S)
     assert {str(networks) for index, _lifetime, networks in wire.sent if index == 4} == {str(lan5[2])}, "told"
 
 

@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat import announcements, runtime, transport
+from flask_hsmx_cluster.heartbeat import announcements, transport
 from flask_hsmx_cluster.heartbeat.announcements import Announcer, FrameBook, PortFrames
 from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, path_tag
 from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S, NodeRuntime, WatchedPort, udp_paths
@@ -41,7 +41,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr(runtime, "boot_time_s", clock)
+    monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", clock)
     monkeypatch.setattr(transport, "boot_time_s", clock)
     return clock
 
@@ -63,7 +63,7 @@ def core_at(now: float) -> Core:
     )
 
 
-def session_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRuntime:
+def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRuntime:
     anything: Any = SimpleNamespace(
         send=lambda *frame: True, hold=lambda: None, renew=lambda: None, keys=frozenset(), refused={},
         release=lambda: None,
@@ -83,30 +83,30 @@ def frames(references: int = 0) -> dict[str, PortFrames]:
     return {"lan0": PortFrames([Frames((b"announcement",), b"probe")], [b"probe"], [b"reference"] * references)}
 
 
-def tick(session: NodeRuntime, clock: Clock, seconds: int) -> None:
+def tick(runtime: NodeRuntime, clock: Clock, seconds: int) -> None:
     for _ in range(seconds):
         clock.now += 1
-        session.slow_tick(clock.now)
+        runtime.slow_tick(clock.now)
 
 
 def test_changed_settings_do_not_make_an_answering_reference_ill_health(clock: Clock) -> None:
     """A session that is installed later than the core began has heard no reference yet: it asks first."""
     core = core_at(clock.now)
     clock.now += 100
-    session = session_of(core, frozenset({"10.0.0.254"}))
-    session.set_frames(frames(1))
-    tick(session, clock, int(REFERENCE_FRESH_S) - 1)
+    runtime = runtime_of(core, frozenset({"10.0.0.254"}))
+    runtime.set_frames(frames(1))
+    tick(runtime, clock, int(REFERENCE_FRESH_S) - 1)
     assert NO_REFERENCE not in core.health.causes
-    tick(session, clock, 3)
+    tick(runtime, clock, 3)
     assert NO_REFERENCE in core.health.causes, "twelve seconds without an answer are"
 
 
 def test_a_reference_that_was_taken_out_of_the_settings_is_missed_no_more(clock: Clock) -> None:
     core = core_at(clock.now)
     core.health.report(NO_REFERENCE, True, clock.now)
-    session = session_of(core)
-    session.set_frames(frames())
-    tick(session, clock, 8)
+    runtime = runtime_of(core)
+    runtime.set_frames(frames())
+    tick(runtime, clock, 8)
     assert NO_REFERENCE not in core.health.causes
 
 
@@ -130,28 +130,28 @@ def test_a_reference_on_a_port_without_shared_addresses_is_asked_for_there(monke
 
 def test_a_dead_upstream_router_is_ill_health(clock: Clock) -> None:
     core, answers, asked = core_at(clock.now), [[AddressClaim(WAN, ROUTER)]], []
-    session = session_of(core, frozenset({ROUTER}))
+    runtime = runtime_of(core, frozenset({ROUTER}))
     wire: Any = SimpleNamespace(
         receive=lambda: answers.pop() if answers else [], send=lambda frame: asked.append(frame) is None
     )
-    session.asking = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
-    session.set_frames({**frames(), "wan0": PortFrames(references=[b"who has it?"])})
+    runtime.asking = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
+    runtime.set_frames({**frames(), "wan0": PortFrames(references=[b"who has it?"])})
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
-        tick(session, clock, 1)
+        tick(runtime, clock, 1)
     assert NO_REFERENCE not in core.health.causes and len(asked) == 20
-    tick(session, clock, int(REFERENCE_FRESH_S) + 1)
+    tick(runtime, clock, int(REFERENCE_FRESH_S) + 1)
     assert NO_REFERENCE in core.health.causes
 
 
 def test_a_gateway_without_an_address_beside_any_reference_is_in_ill_health(clock: Clock) -> None:
     core = core_at(clock.now)
-    session = session_of(core, frozenset({ROUTER}))
-    tick(session, clock, 20)
-    assert NO_REFERENCE not in core.health.causes and not session.unasked, "the questions are not built yet"
-    session.set_frames(frames())
-    tick(session, clock, 1)
-    assert NO_REFERENCE in core.health.causes and session.unasked
+    runtime = runtime_of(core, frozenset({ROUTER}))
+    tick(runtime, clock, 20)
+    assert NO_REFERENCE not in core.health.causes and not runtime.unasked, "the questions are not built yet"
+    runtime.set_frames(frames())
+    tick(runtime, clock, 1)
+    assert NO_REFERENCE in core.health.causes and runtime.unasked
 
 
 def link(index: int, flags: int, family: int = 0) -> memoryview:
@@ -160,29 +160,29 @@ def link(index: int, flags: int, family: int = 0) -> memoryview:
 
 def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> None:
     core = core_at(clock.now)
-    session = session_of(core)
-    session.netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
+    runtime = runtime_of(core)
+    runtime.netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
     assert core.ports["lan0"].carrier
-    session.netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
-    assert core.ports["lan0"].carrier and not session.stale
-    session.netlink([(RTM_DELLINK, 3, link(2, 0))])
-    assert not core.ports["lan0"].carrier and session.stale
+    runtime.netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
+    assert core.ports["lan0"].carrier and not runtime.stale
+    runtime.netlink([(RTM_DELLINK, 3, link(2, 0))])
+    assert not core.ports["lan0"].carrier and runtime.stale
 
 
 def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
     """The frames come a little after the session: until then nobody has been asked for the address."""
     core = core_at(clock.now)
-    session = session_of(core)
-    session.tell(events.Carrier("lan0", True))
+    runtime = runtime_of(core)
+    runtime.tell(events.Carrier("lan0", True))
     for _ in range(200):
         clock.now += 0.01
-        session.tell(events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
-        session.perform(core.wake(clock.now))
+        runtime.tell(events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
+        runtime.perform(core.wake(clock.now))
     assert core.role is Role.PASSIVE and core.phase is Phase.WAITING
-    session.set_frames(frames())
+    runtime.set_frames(frames())
     for _ in range(100):
         clock.now += 0.01
-        session.perform(core.wake(clock.now))
+        runtime.perform(core.wake(clock.now))
     assert core.role is Role.ACTIVE
 
 
@@ -199,23 +199,23 @@ class Wire:
 
 def twin(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     core = core_at(clock.now)
-    session, wire = session_of(core), Wire()
-    session.codec = Codec(
+    runtime, wire = runtime_of(core), Wire()
+    runtime.codec = Codec(
         b"c" * 8, b"\xaa" * 16, b"\xbb" * 16, {1: b"k" * 32}, 1, bytes([incarnation] * 8), Challenges()
     )
     path = EthernetPath("lan0 (Ethernet)", path_tag("ethernet"), "lan0")
     stand_in: Any = wire
     path.wire, path.peer_mac = stand_in, PEER_MAC
-    session.ethernet = {"lan0": path}
-    return session, wire
+    runtime.ethernet = {"lan0": path}
+    return runtime, wire
 
 
-def hear(session: NodeRuntime, wire: Wire) -> None:
+def hear(runtime: NodeRuntime, wire: Wire) -> None:
     """Take everything that a wire has brought to the group; what goes to the peer's MAC does not get here."""
-    path = session.ethernet["lan0"]
+    path = runtime.ethernet["lan0"]
     for data, to in wire.sent:
         if to is None:
-            session._message(path.name, path.tag, data)
+            runtime._message(path.name, path.tag, data)
     wire.sent.clear()
 
 
@@ -223,43 +223,43 @@ def test_two_agents_of_one_identity_find_each_other_although_they_talk_to_the_pe
     (one, from_one), (copy, from_copy) = twin(clock, 1), twin(clock, 2)
     for _ in range(50):
         clock.now += 0.1
-        for session, wire in ((one, from_copy), (copy, from_one)):
-            session.perform(session.core.wake(clock.now))
-            hear(session, wire)
+        for runtime, wire in ((one, from_copy), (copy, from_one)):
+            runtime.perform(runtime.core.wake(clock.now))
+            hear(runtime, wire)
     assert one.core.clone_near() and copy.core.clone_near()
     assert one.core.role is Role.PASSIVE and copy.core.role is Role.PASSIVE
 
 
 def test_a_recording_is_answered_now_and_then_and_stops_no_failover(clock: Clock) -> None:
-    session, wire = twin(clock, 1)
+    runtime, wire = twin(clock, 1)
     earlier, recorded = twin(clock, 2)
     earlier.perform(earlier.core.wake(clock.now))
     data, _ = recorded.sent[0]
     wire.sent.clear()
     for _ in range(1000):
         clock.now += 0.001
-        session._message("lan0 (Ethernet)", path_tag("ethernet"), data)
+        runtime._message("lan0 (Ethernet)", path_tag("ethernet"), data)
     assert 4 <= len(wire.sent) <= 6
-    assert session.clone_at == clock.now and not session.core.clone_near()
+    assert runtime.clone_at == clock.now and not runtime.core.clone_near()
 
 
-def seen(session: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
+def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
     """Hand a session one frame, and return what the core is told of it."""
     told: list[events.Event] = []
-    session.tell = told.append  # type: ignore[method-assign]
-    session.watched["lan0"].wire = SimpleNamespace(receive=lambda: [frame])  # type: ignore[assignment]
-    session.receive_frames(session.watched["lan0"])
+    runtime.tell = told.append  # type: ignore[method-assign]
+    runtime.watched["lan0"].wire = SimpleNamespace(receive=lambda: [frame])  # type: ignore[assignment]
+    runtime.receive_frames(runtime.watched["lan0"])
     return told
 
 
 def test_of_a_thousand_aliases_none_is_evidence_but_a_stranger_on_one_is_a_conflict(clock: Clock) -> None:
-    session = session_of(core_at(clock.now))
-    port = session.watched["lan0"]
+    runtime = runtime_of(core_at(clock.now))
+    port = runtime.watched["lan0"]
     port.shared = frozenset({"10.0.0.100", "10.0.0.7"})
-    assert seen(session, AddressClaim(PEER_MAC, "10.0.0.100")) == [events.AddressSeen("lan0", PEER_MAC, "10.0.0.100")]
-    assert seen(session, AddressClaim(PEER_MAC, "10.0.0.7")) == []
+    assert seen(runtime, AddressClaim(PEER_MAC, "10.0.0.100")) == [events.AddressSeen("lan0", PEER_MAC, "10.0.0.100")]
+    assert seen(runtime, AddressClaim(PEER_MAC, "10.0.0.7")) == []
     stranger = b"\2\0\0\0\0\x77"
-    assert seen(session, AddressClaim(stranger, "10.0.0.7")) == [events.AddressSeen("lan0", stranger, "10.0.0.7")]
+    assert seen(runtime, AddressClaim(stranger, "10.0.0.7")) == [events.AddressSeen("lan0", stranger, "10.0.0.7")]
 
 
 def address(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]:
@@ -273,37 +273,37 @@ def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock
     core = core_at(clock.now)
     if active:
         core.role, core.renewed_at = Role.ACTIVE, clock.now
-    session = session_of(core)
-    session.reconciler.shared = frozenset(f"10.50.0.{at}" for at in range(200))
+    runtime = runtime_of(core)
+    runtime.reconciler.shared = frozenset(f"10.50.0.{at}" for at in range(200))
     looks: list[int] = []
-    session.reconcile = lambda: looks.append(1)  # type: ignore[method-assign]
+    runtime.reconcile = lambda: looks.append(1)  # type: ignore[method-assign]
     malformed = (wrong, 0, memoryview(bytes(8)))
-    session.netlink([address(wrong, "10.99.0.1"), malformed])
+    runtime.netlink([address(wrong, "10.99.0.1"), malformed])
     assert looks == []
-    session.netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
+    runtime.netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
     assert looks == [1]
 
 
 def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_ones(clock: Clock) -> None:
     before, after = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405), UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
-    session = session_of(core_at(clock.now))
-    session.udp, session.former = udp_paths([UdpPlan("sync", 1, before)], None)
-    assert session.former == {}
-    session.udp, session.former = udp_paths([UdpPlan("sync", 1, after)], session)
-    assert session.former["sync"].ends == before, "what the other gateway has may be a moment behind"
+    runtime = runtime_of(core_at(clock.now))
+    runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, before)], None)
+    assert runtime.former == {}
+    runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, after)], runtime)
+    assert runtime.former["sync"].ends == before, "what the other gateway has may be a moment behind"
     heard: list[str] = []
-    session._message = lambda name, tag, data: heard.append(name) is None  # type: ignore[method-assign]
-    for path in (session.former["sync"], session.udp["sync"]):
-        assert not session.former["sync"].quiet
+    runtime._message = lambda name, tag, data: heard.append(name) is None  # type: ignore[method-assign]
+    for path in (runtime.former["sync"], runtime.udp["sync"]):
+        assert not runtime.former["sync"].quiet
         path.receive = lambda: [b"datagram"]  # type: ignore[method-assign]
-        session.receive_udp(path)
-    assert heard == ["sync", "sync"] and session.former["sync"].quiet
-    session.receive_udp(session.former["sync"])
-    assert not session.former["sync"].quiet, "it went back: its disk was full"
-    session.receive_udp(session.udp["sync"])
-    back, former = udp_paths([UdpPlan("sync", 1, before)], session)
+        runtime.receive_udp(path)
+    assert heard == ["sync", "sync"] and runtime.former["sync"].quiet
+    runtime.receive_udp(runtime.former["sync"])
+    assert not runtime.former["sync"].quiet, "it went back: its disk was full"
+    runtime.receive_udp(runtime.udp["sync"])
+    back, former = udp_paths([UdpPlan("sync", 1, before)], runtime)
     assert (back["sync"].ends, former["sync"].ends) == (before, after), "the one over which it is heard"
-    assert udp_paths([UdpPlan("sync", 1, after)], session)[1] == {}
+    assert udp_paths([UdpPlan("sync", 1, after)], runtime)[1] == {}
 
 
 def test_what_the_other_gateway_has_in_force_says_where_it_is(clock: Clock) -> None:

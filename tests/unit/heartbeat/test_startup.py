@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import MOST_TERM
+from flask_hsmx_cluster.decision.model import MAX_TERM
 from flask_hsmx_cluster.heartbeat import startup
 from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, TermMemory
 from flask_hsmx_cluster.linux.clock import machine_boot_id
@@ -59,7 +59,7 @@ def sound(**other: object) -> str:
 
 @pytest.mark.parametrize(
     "written",
-    ["", "7", "[]", "{", "\0" * 300, "[" * 200, sound()[:-1], sound(term=0), sound(term=-1), sound(term=MOST_TERM + 1),
+    ["", "7", "[]", "{", "\0" * 300, "[" * 200, sound()[:-1], sound(term=0), sound(term=-1), sound(term=MAX_TERM + 1),
      sound(term=True), sound(term=7.0), sound(term="7"), sound(asked=1), sound(boot_id="")],
 )  # fmt: skip
 def test_what_makes_no_sense_is_no_reign(memory: TermMemory, written: str) -> None:

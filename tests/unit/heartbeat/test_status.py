@@ -37,7 +37,7 @@ def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = Tr
     return core
 
 
-def session_of(core: Core) -> Any:
+def runtime_of(core: Core) -> Any:
     return SimpleNamespace(
         core=core, clone_at=float("-inf"), missing=(), lease=SimpleNamespace(refused={}, route_problem=""),
         reconciler=SimpleNamespace(mended=0, lasting_stray=lambda now: ""),
@@ -47,31 +47,31 @@ def session_of(core: Core) -> Any:
     )  # fmt: skip
 
 
-def data_alarms(session: Any, now: float) -> dict[str, str]:
-    showing = {alarm.key: alarm for alarm in alarms(session, now, DataFreshness())}
+def data_alarms(runtime: Any, now: float) -> dict[str, str]:
+    showing = {alarm.key: alarm for alarm in alarms(runtime, now, DataFreshness())}
     assert all(one.remedy for one in showing.values())
     return {key: one.severity for key, one in showing.items() if key == "degraded"}
 
 
-def data_at(session: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
+def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(clock, "boot_time_s", lambda: now)
-    return snapshot(session, AlarmRegistry(), None, 0, DataFreshness())["data"]
+    return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
 def showing_of(
-    session: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
+    runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
     monkeypatch.setattr(clock, "boot_time_s", lambda: now)
-    showing = {alarm.key: alarm for alarm in alarms(session, now, known)}
-    return showing, snapshot(session, AlarmRegistry(), None, 0, known)["data"]
+    showing = {alarm.key: alarm for alarm in alarms(runtime, now, known)}
+    return showing, snapshot(runtime, AlarmRegistry(), None, 0, known)["data"]
 
 
 def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    session = session_of(writing_core())
-    assert data_alarms(session, NOW + DEGRADED_ALARM_S) == {}
-    assert data_alarms(session, NOW + DEGRADED_ALARM_S + 0.1) == {"degraded": "critical"}
-    assert data_at(session, NOW + 7, monkeypatch) == {
+    runtime = runtime_of(writing_core())
+    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S) == {}
+    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S + 0.1) == {"degraded": "critical"}
+    assert data_at(runtime, NOW + 7, monkeypatch) == {
         "synchronous": False,
         "wants_synchronous": True,
         "degraded_since_s": 7.0,  # a reign that began without the other gateway is degraded from its beginning
@@ -83,20 +83,20 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
 
 def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
     core = writing_core()
-    session = session_of(core)
-    session.database.follower["filled"] = False
+    runtime = runtime_of(core)
+    runtime.database.follower["filled"] = False
     core.peer_at = NOW + 59
-    assert data_alarms(session, NOW + 60) == {}
+    assert data_alarms(runtime, NOW + 60) == {}
     core.peer_at = NOW
-    assert data_alarms(session, NOW + 60) == {"degraded": "critical"}
+    assert data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
 
 
 def test_no_alarm_while_both_confirm(monkeypatch: pytest.MonkeyPatch) -> None:
     core = writing_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
-    session = session_of(core)
-    assert data_alarms(session, NOW + 60) == {}
-    shown = data_at(session, NOW + 60, monkeypatch)
+    runtime = runtime_of(core)
+    assert data_alarms(runtime, NOW + 60) == {}
+    shown = data_at(runtime, NOW + 60, monkeypatch)
     assert shown["synchronous"] and shown["degraded_since_s"] is None
 
 
@@ -106,33 +106,33 @@ def test_since_when_it_is_no_longer_so(monkeypatch: pytest.MonkeyPatch) -> None:
     core.handle(events.FollowerSeen(False, False), NOW + 1)
     core.handle(events.FollowerSeen(False, False), NOW + 20)
     core.handle(events.SynchronousSet(False), NOW + 20)
-    assert data_at(session_of(core), NOW + 32, monkeypatch)["degraded_since_s"] == 12.0
+    assert data_at(runtime_of(core), NOW + 32, monkeypatch)["degraded_since_s"] == 12.0
 
 
 def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    session = session_of(writing_core(synchronous=False))
-    assert data_alarms(session, NOW + 60) == {}
-    shown = data_at(session, NOW + 60, monkeypatch)
+    runtime = runtime_of(writing_core(synchronous=False))
+    assert data_alarms(runtime, NOW + 60) == {}
+    shown = data_at(runtime, NOW + 60, monkeypatch)
     assert not shown["wants_synchronous"] and shown["degraded_since_s"] is None
 
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
 def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data: bool) -> None:
-    assert "degraded" not in data_alarms(session_of(writing_core(peer, data)), NOW + 60)
+    assert "degraded" not in data_alarms(runtime_of(writing_core(peer, data)), NOW + 60)
 
 
 def test_a_gateway_outside_a_cluster_has_the_same_keys() -> None:
-    shown = snapshot(session_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
+    shown = snapshot(runtime_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
     assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == shown.keys()
 
 
 def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    session = session_of(writing_core())
-    session.membership.settings.virtual_ips = [
+    runtime = runtime_of(writing_core())
+    runtime.membership.settings.virtual_ips = [
         SimpleNamespace(address=ip_interface(address), port="lan0") for address in ("10.0.0.100/24", "2001:db8::100/64")
     ]
-    session.lease.refused[2, "2001:db8::100"] = KernelRefusal("Permission denied", 3)
+    runtime.lease.refused[2, "2001:db8::100"] = KernelRefusal("Permission denied", 3)
     monkeypatch.setattr(clock, "boot_time_s", lambda: NOW)
-    v4, v6 = snapshot(session, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
+    v4, v6 = snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
     assert (v4["held"], v4["reading"]) == (True, "held")
     assert (v6["held"], v6["reading"]) == (False, "refused") and "Permission denied" in v6["text"]

@@ -284,7 +284,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     with in_memory() as path:
         world = World(path)
         for number, gateway in enumerate((world.a, world.b), 1):
-            gateway.hot.own_ports.append(port("wan0", f"02:00:00:00:09:0{number}", f"203.0.113.{number}/29"))
+            gateway.heartbeat.own_ports.append(port("wan0", f"02:00:00:00:09:0{number}", f"203.0.113.{number}/29"))
         world.form()
         yield world
         world.close()
@@ -297,7 +297,7 @@ def propose(world: World, name: str, *rows: dict[str, Any]) -> dict[str, Any]:
 
 
 def both(world: World) -> list[list[str]]:
-    return [gateway.hot.own_ports[-1]["addresses"] for gateway in (world.a, world.b)]
+    return [gateway.heartbeat.own_ports[-1]["addresses"] for gateway in (world.a, world.b)]
 
 
 def wan(world: World, **sides: str) -> dict[str, Any]:
@@ -314,7 +314,7 @@ def test_either_gateway_sets_the_other_ones(world: World) -> None:
 
 
 def test_what_is_no_address_of_the_other_gateway_stops_no_change(world: World) -> None:
-    world.b.hot.own_ports[-1]["addresses"].append("nonsense")
+    world.b.heartbeat.own_ports[-1]["addresses"].append("nonsense")
     assert propose(world, "A", wan(world, a="203.0.113.5/29"))["delivered"]
 
 
@@ -322,9 +322,11 @@ def test_shared_addresses_are_placed_anew_when_an_own_one_beside_them_has_gone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A shared address is a host's as long as the port has an own one in its network, which has the route."""
-    hot, seen = world.a.hot, []
-    apply = hot.apply
-    monkeypatch.setattr(hot, "apply", lambda one: (seen.append(list(hot.own_ports[0]["addresses"])), apply(one)))
+    heartbeat, seen = world.a.heartbeat, []
+    apply = heartbeat.apply
+    monkeypatch.setattr(
+        heartbeat, "apply", lambda one: (seen.append(list(heartbeat.own_ports[0]["addresses"])), apply(one))
+    )
     for name in ("10.0.0.1/24 10.6.0.1/24", "10.6.0.1/24"):
         node = world.a.store.node_id
         row = {"port": "lan0", "addresses": {node: name.split()}, "apart": True}
@@ -340,7 +342,7 @@ def test_an_own_address_and_the_link_that_ends_on_it_change_together(
 ) -> None:
     """The new address is not there to be tried before."""
     def reachable(route: Any, _port: int) -> str:
-        own = [address for one in world.a.hot.own_ports for address in one["addresses"]]
+        own = [address for one in world.a.heartbeat.own_ports for address in one["addresses"]]
         return "" if any(route.local == address.split("/")[0] for address in own) else "cannot assign"
 
     monkeypatch.setattr(checks, "reachable", reachable)
@@ -354,7 +356,7 @@ def test_an_own_address_and_the_link_that_ends_on_it_change_together(
         wanted = {**held["settings"], "links": links, "interfaces": interfaces}
         assert service.propose(wanted, held["revision"])["delivered"]
         interfaces = [{"port": "lan0", "addresses": {a: ["10.0.0.11/24"]}}]
-    assert world.a.hot.own_ports[0]["addresses"] == ["10.0.0.11/24"]
+    assert world.a.heartbeat.own_ports[0]["addresses"] == ["10.0.0.11/24"]
 
 
 def test_what_one_gateway_cannot_do_is_tried_again(world: World) -> None:
@@ -369,11 +371,11 @@ def test_what_one_gateway_cannot_do_is_tried_again(world: World) -> None:
 
 def test_an_address_that_somebody_has_is_refused(world: World) -> None:
     before = both(world)
-    world.a.hot.stranger = "02:00:00:00:66:66"
+    world.a.heartbeat.stranger = "02:00:00:00:66:66"
     with pytest.raises(ChecksFailed, match="02:00:00:00:66:66") as refused:
         propose(world, "A", wan(world, b="203.0.113.4/29"))
     assert refused.value.findings[0].field.startswith("interfaces.wan0.")
-    world.a.hot.stranger = world.b.hot.own_ports[-1]["mac"]
+    world.a.heartbeat.stranger = world.b.heartbeat.own_ports[-1]["mac"]
     with pytest.raises(ChecksFailed, match=r"B still has 203\.0\.113\.2 on wan0"):
         propose(world, "A", wan(world, a="203.0.113.2/29", b="203.0.113.4/29"))
     assert both(world) == before
@@ -434,7 +436,7 @@ def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
     [f"port{at}" for at in range(10_000)], ["wan0\x1b[2J"], ["x" * 200], ["\u202ewan0"], ["\ud800"],
 ])
 def test_names_that_no_gateway_of_ours_tells_are_not_passed_on(world: World, names: list[str]) -> None:
-    world.b.hot.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
+    world.b.heartbeat.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
     with pytest.raises(PeerUnavailable, match=r"cannot be read|not the other gateway"):
         world.a.service.peer_ports()
 
@@ -465,8 +467,8 @@ def test_outside_of_a_cluster_the_statement_says_so(world: World, how: str) -> N
 
 def test_a_new_run_of_the_agent_sets_them_again(world: World) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
-    hot = world.b.hot
-    hot.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # what the host's own configuration says
+    heartbeat = world.b.heartbeat
+    heartbeat.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # what the host's own configuration says
     world.b.store.close()
-    world.start("B", hot)
+    world.start("B", heartbeat)
     assert both(world)[1] == ["203.0.113.4/29"]

@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import ConfigError, NetworkError
 from flask_hsmx_cluster.interfaces.manager import FILE, InterfaceManager
-from tests.unit.gateways import FakeHand, FakeHot, port
+from tests.unit.gateways import FakeHand, FakeHeartbeat, port
 
 
 class Machine:
@@ -21,9 +21,9 @@ class Machine:
     def __init__(self, directory: Path, *addresses: str, by_host: bool = False) -> None:
         self.directory, self.by_host = directory, by_host
         self.events: list[tuple[str, list[str]]] = []
-        hot = FakeHot(1)
-        hot.own_ports = [port("wan0", "", *addresses)]
-        self.hand = FakeHand(hot)
+        heartbeat = FakeHeartbeat(1)
+        heartbeat.own_ports = [port("wan0", "", *addresses)]
+        self.hand = FakeHand(heartbeat)
         self.start()
 
     def start(self) -> None:

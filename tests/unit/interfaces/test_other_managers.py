@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.interfaces import other_managers
 from flask_hsmx_cluster.interfaces.other_managers import (
-    MOST_BYTES,
-    MOST_SEARCHED,
+    MAX_BYTES,
+    MAX_SEARCHED,
     ManagersWatch,
     OtherManager,
     check_forwarding,
@@ -143,7 +143,7 @@ def test_pipes_links_and_long_files_hold_nobody_up(tmp_path: Path) -> None:
         (root / name).unlink(missing_ok=True)
         os.mkfifo(root / name)
     (root / "etc/netplan/b.yaml").symlink_to("b.yaml")
-    (root / "etc/netplan/c.yaml").write_text("x" * MOST_BYTES + " 10.0.0.100")
+    (root / "etc/netplan/c.yaml").write_text("x" * MAX_BYTES + " 10.0.0.100")
     (root / "etc/netplan/d.yaml").mkdir()
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
 
@@ -162,7 +162,7 @@ def test_hostile_content_survives(tmp_path: Path, content: bytes, head: str) -> 
 
 
 def test_no_more_is_searched_than_a_moment_allows(tmp_path: Path) -> None:
-    files = {f"etc__netplan__{at:02}.yaml": "x" * MOST_BYTES for at in range(MOST_SEARCHED // MOST_BYTES)}
+    files = {f"etc__netplan__{at:02}.yaml": "x" * MAX_BYTES for at in range(MAX_SEARCHED // MAX_BYTES)}
     root = tree(tmp_path, **files, **{"etc__netplan__98.yaml": "fd00::100"})
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
     (tmp_path / "etc/netplan/00.yaml").write_text("10.0.0.100")

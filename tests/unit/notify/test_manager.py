@@ -88,7 +88,7 @@ class Pair:
         found = self.world.gateways[name].service.status()
         other = "B" if name == "A" else "A"
         deaf = self.world.cut or other in self.dead
-        found["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].hot.role}
+        found["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
         found["alarms"] = [
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]
@@ -103,7 +103,7 @@ class Pair:
             for name in "AB":
                 if name not in self.dead:
                     self.notifiers[name].look()
-            self.clock.now += manager.LOOK_EVERY_S
+            self.clock.now += manager.LOOK_INTERVAL_S
         return self.post.got[before:]
 
 
@@ -154,7 +154,7 @@ def test_the_survivor_of_a_dead_gateway_tells_what_has_happened(pair: Pair) -> N
     pair.run(40)
     pair.dead.add("A")
     pair.world.cut = True
-    pair.world.b.hot.role = "active"
+    pair.world.b.heartbeat.role = "active"
     pair.world.b.store.record("active", "info", "Became active in term 2: A is silent")
     pair.alarms["B"] = ["peer"]
     assert sorted(pair.run(60)) == ["B: event active", "B: raised peer"], "A's alarm is not over: nobody can know"
@@ -198,8 +198,8 @@ def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
     pair.alarms["A"] = ["disk", "database"]
     pair.run(60)
     pair.world.a.store.record("handover_failed", "warning", "x")
-    pair.world.restart("A").hot.role = "active"
-    pair.world.a.hot.membership = pair.world.a.service.membership()
+    pair.world.restart("A").heartbeat.role = "active"
+    pair.world.a.heartbeat.membership = pair.world.a.service.membership()
     pair.notifiers["A"] = pair.start("A")
     pair.post.refuses = ""
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
@@ -330,7 +330,7 @@ def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so(
 
 def test_to_look_asks_no_store_and_sees_what_a_status_shows(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     service = world.a.service
-    service._out_of_force, world.a.hot.role = RequestRefused("No port lan0.", "Plug it in."), "standalone"
+    service._out_of_force, world.a.heartbeat.role = RequestRefused("No port lan0.", "Plug it in."), "standalone"
     shown = service.status()
     for name in ("peer", "pairing", "joining", "events"):
         monkeypatch.delattr(type(service._store), name)

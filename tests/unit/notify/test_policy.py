@@ -12,8 +12,8 @@ from flask_hsmx_cluster.notify import message as notify_message
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import (
     BETWEEN_S,
-    MOST_SAID,
-    MOST_WAITING,
+    MAX_HISTORY,
+    MAX_WAITING,
     RETRY_S,
     SETTLE_S,
     Limits,
@@ -76,8 +76,8 @@ def test_what_comes_together_is_told_together_and_a_storm_in_few_messages(target
 def test_of_a_thousand_alarms_none_is_told_again_and_again_and_a_critical_one_is_told_all_the_same(
     target: Listener,
 ) -> None:
-    many = [alarm(f"x{number}@a", f"x{number}", "a", "warning", "x") for number in range(MOST_SAID + 100)]
-    assert sum(map(len, target.run(300, *many))) <= MOST_SAID
+    many = [alarm(f"x{number}@a", f"x{number}", "a", "warning", "x") for number in range(MAX_HISTORY + 100)]
+    assert sum(map(len, target.run(300, *many))) <= MAX_HISTORY
     assert target.run(300, *many) == []
     assert target.run(60, *many, DEAD) == [["raised peer"]]
     assert any("raised" in one for sent in target.run(60, *many[200:], DEAD) for one in sent), "what is over makes room"
@@ -153,9 +153,9 @@ def test_a_target_that_does_not_answer_is_asked_less_and_less_and_nothing_is_los
 def test_the_queue_is_bounded_and_keeps_the_most_severe(target: Listener) -> None:
     target.answers = False
     target.run(5, DEAD)
-    for count in range(3 * MOST_WAITING):
+    for count in range(3 * MAX_WAITING):
         target.voice.tell([Notice("event", f"e{count}", "x", "a", "warning", "x")], target.now, LIMITS)
-    assert len(target.voice.waiting) == MOST_WAITING and target.voice.dropped == 2 * MOST_WAITING + 1
+    assert len(target.voice.waiting) == MAX_WAITING and target.voice.dropped == 2 * MAX_WAITING + 1
     assert any(one.key == "peer" for one in target.voice.waiting)
 
 
@@ -187,7 +187,7 @@ def test_the_gateway_that_goes_on_tells_nothing_twice(target: Listener) -> None:
     target.answers = False
     target.run(10, DISK, PATH, DEAD)  # this did not reach anybody any more
     heir = Listener(now=50.0)
-    heir.voice.adopt(json.loads(json.dumps(target.voice.ledger(target.now))), heir.now)
+    heir.voice.adopt(json.loads(json.dumps(target.voice.history(target.now))), heir.now)
     assert heir.run(60, DISK, PATH, DEAD) == [["raised peer"]]
     assert heir.run(60, DEAD) == [["over disk", "over path_sync"]]
 
@@ -203,10 +203,10 @@ def test_what_lasts_is_not_handed_over_but_what_is_past(target: Listener) -> Non
     assert target.voice.waiting == []
 
 
-@pytest.mark.parametrize("ledger", [[1], [{}], [{"news": {}, "age_s": 1, "open": True, "again": 0}], "x", 7])
-def test_a_broken_ledger_is_refused(ledger: object) -> None:
+@pytest.mark.parametrize("history", [[1], [{}], [{"news": {}, "age_s": 1, "open": True, "again": 0}], "x", 7])
+def test_a_broken_ledger_is_refused(history: object) -> None:
     with pytest.raises((KeyError, TypeError, ValueError, AttributeError)):
-        TargetState().adopt(ledger, 0.0)  # type: ignore[arg-type]
+        TargetState().adopt(history, 0.0)  # type: ignore[arg-type]
 
 
 def test_the_subject_says_the_worst_first_and_the_body_what_to_do() -> None:

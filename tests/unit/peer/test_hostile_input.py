@@ -44,9 +44,9 @@ def test_other_json_is_read_as_ever() -> None:
 
 def asked(world: World, payload: bytes) -> Any:
     """Let gateway B ask A for something, whatever it is."""
-    exchange, keys = world.a.service._exchange, world.b.store.keys()
+    rpc, keys = world.a.service._rpc, world.b.store.keys()
     own, other = world.a.service._cluster.node_id, world.b.service._cluster.node_id
-    data, request = seal_request(keys[0], other, own, exchange._receiver_of(own).incarnation, payload)
+    data, request = seal_request(keys[0], other, own, rpc._receiver_of(own).incarnation, payload)
     answer = world.a.service.peer(base64.b64encode(data).decode(), "10.9.0.2")["message"]
     return json.loads(open_answer(base64.b64decode(answer), request))
 
@@ -67,7 +67,7 @@ def test_no_port_of_the_other_gateway_is_remembered_that_is_none(world: World) -
     before = world.a.store.peer()
     asked(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
     assert world.a.store.peer() == before
-    world.a.store.demand_sound()
+    world.a.store.check_integrity()
 
 
 def test_nesting_without_end_of_a_joiner_is_not_understood(caplog: pytest.LogCaptureFixture) -> None:
@@ -112,7 +112,7 @@ def test_a_joiner_that_asks_for_echoes_again_and_again_gets_one_at_a_time(monkey
         cluster = world.b.service._cluster
         joiner = pairing.Joiner(cluster.node_id, pairing.code_hash(code))
         joiner.on_offer(post(joiner.hello()))
-        facts = cluster.facts(cluster.hot.ports()).to_dict()
+        facts = cluster.facts(cluster.heartbeat.ports()).to_dict()
         for _ in range(5):
             for verb, arguments in (("introduce", {"facts": facts, "ends": ENDS_OF_B}), ("echo", {"token": "5" * 64})):
                 asked = json.dumps({"verb": verb, "arguments": arguments}).encode()

@@ -36,7 +36,7 @@ def state_of(world: World) -> list[Any]:
     found = []
     for gateway in world.gateways.values():
         store = gateway.store
-        found.append((store.heads(), store.keys(), store.joining(), store.peer(), gateway.hot.membership))
+        found.append((store.heads(), store.keys(), store.joining(), store.peer(), gateway.heartbeat.membership))
     return found
 
 
@@ -48,7 +48,7 @@ def test_created_cluster_claims_at_once_and_shows_a_code(world: World) -> None:
     made = world.a.service.create(settings_of_one())
     assert made["revision"] == 1 and made["expires_in_s"] == 600
     assert len(made["code"].replace("-", "")) == 20
-    membership = world.a.hot.membership
+    membership = world.a.heartbeat.membership
     assert membership is not None and membership.claim and len(membership.keys[0].secret) == 32
     settings = world.a.service.settings()
     assert settings["formed"] and settings["settings"]["nodes"] == [{"node_id": settings["node_id"], "name": "A"}]
@@ -60,15 +60,17 @@ def test_joined_both_hold_the_same_settings_and_keys(world: World) -> None:
     a, b = world.a, world.b
     assert a.store.heads().applied == b.store.heads().applied
     assert a.store.keys() == b.store.keys()
-    assert [node.name for node in b.hot.membership.settings.nodes] == ["A", "B"]
-    assert b.service.status()["peer"]["firmware"] == "5.3" and not b.hot.membership.claim
-    assert {kind: set(link.ends) for kind in ("sync", "backup") if (link := b.hot.membership.settings.link(kind))} == {
+    assert [node.name for node in b.heartbeat.membership.settings.nodes] == ["A", "B"]
+    assert b.service.status()["peer"]["firmware"] == "5.3" and not b.heartbeat.membership.claim
+    assert {
+        kind: set(link.ends) for kind in ("sync", "backup") if (link := b.heartbeat.membership.settings.link(kind))
+    } == {
         "sync": {a.store.node_id, b.store.node_id},
         "backup": {a.store.node_id, b.store.node_id},
     }
     assert a.service.status()["pairing"] is None
     assert not a.service.settings()["pending"] and not b.service.settings()["pending"]
-    assert (a.hot.role, b.hot.role) == ("active", "passive")
+    assert (a.heartbeat.role, b.heartbeat.role) == ("active", "passive")
 
 
 def test_gateways_from_an_image_in_which_an_agent_has_run_join(world: World) -> None:
@@ -104,7 +106,9 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
         assert secret not in body and secret.hex().encode() not in body and plain not in body
         assert b"sync0" not in body
     assert secret.hex() not in caplog.text and code not in caplog.text
-    assert secret.hex() not in repr(world.a.hot.membership) and repr(secret) not in repr(world.a.hot.membership)
+    assert secret.hex() not in repr(world.a.heartbeat.membership) and repr(secret) not in repr(
+        world.a.heartbeat.membership
+    )
 
 
 @pytest.mark.parametrize(
@@ -170,7 +174,7 @@ def test_a_used_code_serves_nobody_else(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.b.service.leave(force=True)
-    world.b.store.start_anew("another machine", {})
+    world.b.store.reset_identity("another machine", {})
     with pytest.raises(PairingFailed, match=r"No pairing code|has been used"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
@@ -190,31 +194,31 @@ def test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing(world: Wor
 
 
 def _missing_port(world: World) -> None:
-    world.b.hot.own_ports = [port for port in world.b.hot.own_ports if port["name"] != "sync0"]
+    world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "sync0"]
 
 
 def _missing_address(world: World) -> None:
-    world.b.hot.own_ports[1]["addresses"] = []
+    world.b.heartbeat.own_ports[1]["addresses"] = []
 
 
 def _no_carrier(world: World) -> None:
-    world.b.hot.own_ports[2]["carrier"] = False
+    world.b.heartbeat.own_ports[2]["carrier"] = False
 
 
 def _no_carrier_there(world: World) -> None:
-    world.a.hot.own_ports[2]["carrier"] = False
+    world.a.heartbeat.own_ports[2]["carrier"] = False
 
 
 def _renamed_port(world: World) -> None:
-    world.b.hot.own_ports[0] = port("eth7", world.b.hot.mac, "10.0.0.2/24")
+    world.b.heartbeat.own_ports[0] = port("eth7", world.b.heartbeat.mac, "10.0.0.2/24")
 
 
 def _stranger(world: World) -> None:
-    world.b.hot.stranger = "02:66:66:66:66:66"
+    world.b.heartbeat.stranger = "02:66:66:66:66:66"
 
 
 def _other_network(world: World) -> None:
-    world.b.hot.blind = True
+    world.b.heartbeat.blind = True
 
 
 def _same_name(world: World) -> None:
@@ -285,7 +289,7 @@ def test_full_disk_and_taken_port_refuse(world: World, monkeypatch: pytest.Monke
     with pytest.raises(ChecksFailed) as failed:
         world.a.service.create(settings_of_one())
     assert keys_of(failed.value) == {"disk_space"}
-    assert world.a.store.heads() is None and world.a.hot.membership is None
+    assert world.a.store.heads() is None and world.a.heartbeat.membership is None
 
 
 def test_gateway_of_a_cluster_joins_no_other(world: World) -> None:
@@ -310,16 +314,16 @@ def test_backup_link_that_only_one_side_has_is_refused(world: World) -> None:
 def test_kernel_that_refuses_on_the_creator_changes_nothing(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
-    world.a.hot.refuse = "No such device"
+    world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    world.a.hot.refuse = ""
+    world.a.heartbeat.refuse = ""
     assert state_of(world) == before
 
 
 def test_kernel_that_refuses_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    world.b.hot.refuse = "No such device"
+    world.b.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert world.b.store.heads() is None and not world.b.store.keys()
@@ -329,7 +333,7 @@ def test_kernel_that_refuses_on_the_joiner_leaves_a_cluster_of_one(world: World)
 def test_a_joiner_that_can_neither_follow_nor_forget_tries_again(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """It must not tell the other gateway that it has left, and come up as a member after all."""
     code = world.a.service.create(settings_of_one())["code"]
-    world.b.hot.refuse = "No such device"
+    world.b.heartbeat.refuse = "No such device"
     with monkeypatch.context() as disk:
 
         def tap(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
@@ -341,17 +345,17 @@ def test_a_joiner_that_can_neither_follow_nor_forget_tries_again(world: World, m
         with pytest.raises(StoreError, match="disk is full"):
             world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert len(world.a.service.settings()["settings"]["nodes"]) == 2
-    world.b.hot.refuse = ""
+    world.b.heartbeat.refuse = ""
     assert world.b.service.periodic_jobs()["finish joining"][1]() == "joined"
     assert world.b.store.keys() == world.a.store.keys()
 
 
 def test_kernel_that_refuses_creation_leaves_nothing(world: World) -> None:
-    world.a.hot.refuse = "No such device"
+    world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.a.service.create(settings_of_one())
     assert world.a.store.heads() is None and world.a.store.keys() == ()
-    assert world.a.hot.applied[-1] is None
+    assert world.a.heartbeat.applied[-1] is None
 
 
 # -- lost messages ----------------------------------------------------------------------------------------------
@@ -405,7 +409,7 @@ def test_connection_lost_for_good_ends_in_both_or_neither(
     assert formed == both
     if formed:
         assert world.a.store.heads().applied == world.b.store.heads().applied
-        assert world.b.hot.membership is not None
+        assert world.b.heartbeat.membership is not None
     else:
         assert world.a.store.heads().prepared is None or world.a.store.heads().applied.number == 1
         code = world.a.service.pairing_code()["code"]
@@ -453,7 +457,7 @@ def test_settings_that_cannot_work_are_refused_on_creation(world: World) -> None
     ):
         with pytest.raises(ChecksFailed):
             world.a.service.create(settings)
-    assert world.a.store.heads() is None and world.a.hot.applied == []
+    assert world.a.store.heads() is None and world.a.heartbeat.applied == []
 
 
 def test_two_creations_at_once_make_one_cluster(world: World) -> None:

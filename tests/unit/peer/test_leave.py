@@ -11,9 +11,9 @@ from tests.unit.gateways import ENDS_OF_B, Stop, World, deliver, full_disk, hold
 def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) -> None:
     key = world.a.store.keys()[0]
     assert world.b.service.leave() == {"left": True, "peer_informed": True}
-    assert world.b.hot.membership is None and not world.b.service.settings()["formed"]
+    assert world.b.heartbeat.membership is None and not world.b.service.settings()["formed"]
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
-    assert world.a.store.keys()[0].secret != key.secret and world.a.hot.role == "active"
+    assert world.a.store.keys()[0].secret != key.secret and world.a.heartbeat.role == "active"
     assert not world.a.service.settings()["pending"] and deliver(world.a) == "no other gateway"
     code = world.a.service.pairing_code()["code"]
     ends = {
@@ -26,8 +26,8 @@ def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) 
 
 def test_the_active_hands_over_before_it_leaves(world: World) -> None:
     assert world.a.service.leave()["peer_informed"]
-    assert world.a.hot.requests == [("failover", {})]
-    assert world.b.hot.role == "active"
+    assert world.a.heartbeat.requests == [("failover", {})]
+    assert world.b.heartbeat.role == "active"
 
 
 def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
@@ -40,7 +40,7 @@ def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
 
 
 def test_an_active_that_cannot_hand_over_stays_unless_forced(world: World) -> None:
-    world.b.hot.role = "standalone"
+    world.b.heartbeat.role = "standalone"
     with pytest.raises(RequestRefused, match="cannot take over"):
         world.a.service.leave()
     assert world.a.service.settings()["formed"]
@@ -53,7 +53,9 @@ def test_a_leave_that_cannot_be_written_leaves_a_member(world: World, name: str)
     with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):
         gateway.service.leave()
     assert hold_s(gateway) == hold_s(other) == 3 and gateway.store.keys() == other.store.keys()
-    assert (gateway.hot.role, other.hot.role) == ("passive", "active"), "an active one has handed over first"
+    assert (gateway.heartbeat.role, other.heartbeat.role) == ("passive", "active"), (
+        "an active one has handed over first"
+    )
     assert gateway.service.leave()["peer_informed"]
 
 

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.peer import path_mtu
 from flask_hsmx_cluster.peer.path_mtu import OverEthernet
 from flask_hsmx_cluster.settings import sync
-from tests.unit.gateways import FakeHot, Gateway, World, deliver
+from tests.unit.gateways import FakeHeartbeat, Gateway, World, deliver
 
 Arriving = dict[str, Iterator[int]]
 
@@ -22,11 +22,11 @@ Arriving = dict[str, Iterator[int]]
 def arriving(world: World, monkeypatch: pytest.MonkeyPatch) -> Arriving:
     """The largest probe of each round, by port."""
     sizes: Arriving = {"sync0": cycle([1500]), "backup0": cycle([9000])}
-    monkeypatch.setattr(FakeHot, "peer_macs", lambda _self: dict.fromkeys(sizes, "02:00:00:00:00:09"))
+    monkeypatch.setattr(FakeHeartbeat, "peer_macs", lambda _self: dict.fromkeys(sizes, "02:00:00:00:00:09"))
     monkeypatch.setattr(OverEthernet, "send", lambda _self, _token: 9000)
     monkeypatch.setattr(OverEthernet, "listener", lambda self: nullcontext(self.port))
     monkeypatch.setattr(path_mtu, "largest", lambda port, *_: next(sizes[port]))
-    world.a.hot.path_states = world.b.hot.path_states = {"sync": "up", "backup": "up"}
+    world.a.heartbeat.path_states = world.b.heartbeat.path_states = {"sync": "up", "backup": "up"}
     return sizes
 
 
@@ -50,7 +50,7 @@ def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: Wor
 
 
 def test_a_black_hole_is_better_than_a_cut_cable(world: World, arriving: Arriving) -> None:
-    world.a.hot.path_states["backup"] = "down"
+    world.a.heartbeat.path_states["backup"] = "down"
     assert measured(world) == (["mtu_sync"], "sync")
 
 
@@ -62,7 +62,7 @@ def test_lost_packets_are_no_black_hole(world: World, arriving: Arriving, rounds
 
 def test_an_older_partner_is_not_judged(world: World, arriving: Arriving) -> None:
     measured(world)
-    del world.b.service._exchange._handlers["probe_mtu"]
+    del world.b.service._rpc._handlers["probe_mtu"]
     assert measured(world) == ([], "sync")
 
 
@@ -81,18 +81,18 @@ def test_a_lost_answer_is_given_again_over_another_link_only(world: World) -> No
 
 
 def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    role, snapshot = "unknown", FakeHot.snapshot
+    role, snapshot = "unknown", FakeHeartbeat.snapshot
 
-    def heard(hot: FakeHot) -> dict[str, Any]:
-        seen = snapshot(hot)
-        assert hot.other and hot.other.membership
-        seen["peer"] |= {"role": role, "revision": hot.other.membership.revision}
+    def heard(heartbeat: FakeHeartbeat) -> dict[str, Any]:
+        seen = snapshot(heartbeat)
+        assert heartbeat.other and heartbeat.other.membership
+        seen["peer"] |= {"role": role, "revision": heartbeat.other.membership.revision}
         return seen
 
     def alarmed() -> list[str]:
         return [name for name, one in world.gateways.items() if deliver(one) and "settings_undelivered" in alarms(one)]
 
-    monkeypatch.setattr(FakeHot, "snapshot", heard)
+    monkeypatch.setattr(FakeHeartbeat, "snapshot", heard)
     world.cut = True
     world.edited("A", boot_hold_s=7)
     role = "passive"

@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Role, Term
 from flask_hsmx_cluster.errors import ClusterError, PairingFailed, Replaced, RequestRefused
 from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.heartbeat.datagram import EVERY_S, EvictionNotice
+from flask_hsmx_cluster.heartbeat.datagram import EVICTION_INTERVAL_S, EvictionNotice
 from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.peer.invitation import Creator
 from flask_hsmx_cluster.peer.rpc import open_answer
@@ -28,7 +28,7 @@ RUN = b"this run"
 def dead(world: World, name: str = "B") -> World:
     """Let a gateway be dead: no answer, no address."""
     world.cut = True
-    world.gateways[name].hot.role = "standalone"
+    world.gateways[name].heartbeat.role = "standalone"
     return world
 
 
@@ -40,7 +40,7 @@ def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     assert [node["name"] for node in settings["nodes"]] == ["A"]
     assert [vip["address"] for vip in settings["virtual_ips"]] == [f"{LAN_ADDRESS}/24"]
-    assert world.a.hot.role == "active" and "replaced" in world.a.event_kinds()
+    assert world.a.heartbeat.role == "active" and "replaced" in world.a.event_kinds()
     assert not set(before) & set(world.a.store.keys())
     assert world.a.store.peer() is None
 
@@ -51,7 +51,7 @@ def test_who_leaves_a_dead_one_or_wants_a_code_is_led_to_replacing_it(world: Wor
         with pytest.raises(ClusterError) as refused:
             act()
         assert "`flask cluster replace`" in refused.value.remedy
-    assert world.a.hot.role == "active"
+    assert world.a.heartbeat.role == "active"
 
 
 def test_the_new_one_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
@@ -88,14 +88,14 @@ def test_refused_while_its_agent_answers(world: World) -> None:
 
 def test_refused_while_it_is_heard(world: World) -> None:
     dead(world)
-    world.a.hot.path_states = {"sync": "down", "backup": "up"}
+    world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     with pytest.raises(RequestRefused, match="it is heard on backup"):
         world.a.service.replace()
 
 
 def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
     world.cut = True  # the cables are cut, the other one serves
-    world.a.hot.role, world.b.hot.role = "passive", "active"
+    world.a.heartbeat.role, world.b.heartbeat.role = "passive", "active"
     with pytest.raises(RequestRefused, match=f"something else answers at {LAN_ADDRESS}"):
         world.a.service.replace()
     assert world.a.store.peer() is not None
@@ -110,7 +110,7 @@ def test_nobody_to_replace(world: World) -> None:
 def test_if_the_kernel_refuses_nothing_is_forgotten(world: World) -> None:
     dead(world)
     keys = world.a.store.keys()
-    world.a.hot.refuse = "The kernel says no."
+    world.a.heartbeat.refuse = "The kernel says no."
     with pytest.raises(Exception, match="kernel"):
         world.a.service.replace()
     assert world.a.store.keys() == keys and len(world.a.service.settings()["settings"]["nodes"]) == 2
@@ -133,9 +133,9 @@ def replaced(world: World) -> World:
     code = world.a.service.replace()["code"]
     world.cut = False
     c = world.start("C")
-    world.a.hot.other, c.hot.other = c.hot, world.a.hot
+    world.a.heartbeat.other, c.heartbeat.other = c.heartbeat, world.a.heartbeat
     c.service.join("10.9.0.1", code, ENDS_OF_C)
-    world.b.hot.role = "passive"
+    world.b.heartbeat.role = "passive"
     return world
 
 
@@ -143,23 +143,23 @@ def replaced(world: World) -> World:
 def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str) -> None:
     dead(world)
     code = world.a.service.replace()["code"]
-    world.cut, world.b.hot.role = False, role
+    world.cut, world.b.heartbeat.role = False, role
     assert "replaced" in str(job(world.b))
     for _ in range(2):
-        assert world.b.hot.membership is None and world.b.hot.role == "standalone"
+        assert world.b.heartbeat.membership is None and world.b.heartbeat.role == "standalone"
         assert "replaced" in str(job(world.b, "put settings in force")) and "replaced" in str(job(world.b))
-        assert world.b.hot.membership is None and alarms(world.b) == ["replaced"]
+        assert world.b.heartbeat.membership is None and alarms(world.b) == ["replaced"]
         found = world.b.service.status()
         assert found["node"]["phase"] == "out_of_force" and "was replaced" in found["node"]["why"]
         assert world.b.event_kinds().count("was_replaced") == 1
         world.cut = True
-        world.b.hot.role = "standalone"
+        world.b.heartbeat.role = "standalone"
         world.restart("B")  # it remembers, and need not ask
-    assert world.a.hot.role == "active" and alarms(world.a) == []
+    assert world.a.heartbeat.role == "active" and alarms(world.a) == []
     assert world.b.service.leave()["left"], "there is nobody to be told"
     world.cut = False
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert alarms(world.b) == [] and world.b.hot.role == "passive"
+    assert alarms(world.b) == [] and world.b.heartbeat.role == "passive"
 
 
 def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: World) -> None:
@@ -170,15 +170,15 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
         told = dismissal_of(member)
         answer = told.answer(heartbeat, "lan0", 100.0)
         assert answer and dismissal_of(world.b).heard(answer, RUN)
-        assert not told.answer(heartbeat, "lan0", 100.0 + EVERY_S - 0.01)
-        assert told.answer(heartbeat, "sync", 100.0) and told.answer(heartbeat, "lan0", 100.0 + EVERY_S)
+        assert not told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
+        assert told.answer(heartbeat, "sync", 100.0) and told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
         assert not dismissal_of(world.b).heard(answer, b"later on"), "a recording, after a restart"
         assert not any(dismissal_of(one).heard(answer, RUN) for one in (world.a, c)), "their key is newer"
         assert not any(dismissal_of(world.b).heard(one, RUN) for one in damaged(answer))
     assert not any(dismissal_of(c).answer(one, "lan0", 200.0) for one in damaged(heartbeat))
     world.b.service.step_aside()
     world.b.service.step_aside()
-    assert world.b.hot.role == "standalone" and alarms(world.b) == ["replaced"]
+    assert world.b.heartbeat.role == "standalone" and alarms(world.b) == ["replaced"]
     assert world.b.event_kinds().count("was_replaced") == 1
 
 
@@ -194,22 +194,22 @@ def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
     assert heads is not None
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.hot.role = False, "passive"
+    world.cut, world.b.heartbeat.role = False, "passive"
     world.b.service.step_aside()
     world.a.store.forget_cluster()
     world.a.store.save_heads(heads, keys)
-    world.restart("A").hot.role = "active"
-    assert "absent" in str(job(world.a)) and world.a.hot.role == "active" and "replaced" not in alarms(world.a)
+    world.restart("A").heartbeat.role = "active"
+    assert "absent" in str(job(world.a)) and world.a.heartbeat.role == "active" and "replaced" not in alarms(world.a)
 
 
 def membership_of(gateway: Gateway) -> Membership:
-    membership = gateway.hot.membership
+    membership = gateway.heartbeat.membership
     assert membership is not None
     return membership
 
 
 def dismissal_of(gateway: Gateway) -> EvictionNotice:
-    return topology.dismissal_for(membership_of(gateway))
+    return topology.eviction_for(membership_of(gateway))
 
 
 def heartbeat_of(gateway: Gateway) -> bytes:
@@ -236,38 +236,38 @@ def test_a_retired_key_carries_nothing_out_and_is_told_nothing_else(
         return json.dumps(answers[-1]).encode()
 
     monkeypatch.setattr("flask_hsmx_cluster.peer.rpc.open_answer", opened)
-    before, requests = world.a.store.heads(), list(world.a.hot.requests)
+    before, requests = world.a.store.heads(), list(world.a.heartbeat.requests)
     for address in ("10.9.0.2", "192.0.2.9"):
         world.tap = lambda _to, _path, _deliver, address=address: world.answer_from(address)
         for ask in (world.b.service.failover, world.b.service.peer_ports):
             with pytest.raises(Replaced, match="was replaced"):
                 ask()
     assert answers == [{"ok": False, "error": Replaced().as_dict()}] * 4
-    assert world.a.store.heads() == before and world.a.hot.requests == requests and world.a.store.peer() is None
+    assert world.a.store.heads() == before and world.a.heartbeat.requests == requests and world.a.store.peer() is None
 
 
 def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> None:
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.hot.role = False, "active"
-    assert world.b.service.leave()["left"] and world.b.hot.role == "standalone"
-    assert not world.b.hot.requests, "there is nobody to hand over to"
+    world.cut, world.b.heartbeat.role = False, "active"
+    assert world.b.service.leave()["left"] and world.b.heartbeat.role == "standalone"
+    assert not world.b.heartbeat.requests, "there is nobody to hand over to"
 
 
 def test_a_full_disk_keeps_no_replaced_gateway_in_force(world: World) -> None:
     dead(world)
     world.a.service.replace()
-    world.cut, world.b.hot.role = False, "active"
+    world.cut, world.b.heartbeat.role = False, "active"
     with full_disk(world.b.store):
         job(world.b)
-        assert world.b.hot.role == "standalone" and alarms(world.b) == ["replaced"]
+        assert world.b.heartbeat.role == "standalone" and alarms(world.b) == ["replaced"]
 
 
 def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
     dead(world)
     world.a.service.replace()
     world.cut = False
-    world.a.hot.blind = world.b.hot.blind = True  # the guests' network is out
+    world.a.heartbeat.blind = world.b.heartbeat.blind = True  # the guests' network is out
     with pytest.raises(RequestRefused, match="A is not dead: its agent answers"):
         world.b.service.replace()
 
@@ -283,7 +283,7 @@ def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch
 
     monkeypatch.setattr(Creator, "_propose", earlier)
     c = replaced(world).gateways["C"]
-    assert c.hot.role == "passive" and c.store.keys() == world.a.store.keys() and not c.store.retired_keys()
+    assert c.heartbeat.role == "passive" and c.store.keys() == world.a.store.keys() and not c.store.retired_keys()
 
 
 def test_no_key_has_the_number_of_a_retired_one(world: World) -> None:

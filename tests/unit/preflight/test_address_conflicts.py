@@ -74,9 +74,9 @@ def test_of_many_on_a_port_the_first_are_looked_for() -> None:
         asked.append({port: len(some) for port, some in wanted.items()})
         return {("lan1", "10.1.0.1"): [GUEST]}
 
-    new = [*aliases(address_conflicts.MOST_PROBED + 7), *aliases(3, "lan1")]
+    new = [*aliases(address_conflicts.MAX_PROBED + 7), *aliases(3, "lan1")]
     (found,) = address_conflicts.check_shared(new, probe)  # type: ignore[arg-type]
-    assert asked == [{"lan0": address_conflicts.MOST_PROBED, "lan1": 3}] and address_conflicts.unprobed(new) == 7
+    assert asked == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}] and address_conflicts.unprobed(new) == 7
     assert found.key == "address_in_use" and found.field == "aliases.0.address" and GUEST in found.text
 
 
@@ -89,7 +89,7 @@ def test_a_port_that_cannot_be_probed_is_told_and_nothing_new_asks_for_nothing()
 
 
 def test_only_what_is_new_is_looked_for_when_settings_are_saved(world: World) -> None:
-    service, hot = world.a.service, world.a.hot
+    service, heartbeat = world.a.service, world.a.heartbeat
 
     def save(*addresses: str) -> dict[str, object]:
         held = service.settings()
@@ -97,9 +97,9 @@ def test_only_what_is_new_is_looked_for_when_settings_are_saved(world: World) ->
         return service.propose({**held["settings"], "aliases": rows}, held["revision"])
 
     assert save("10.0.0.7/32")["unprobed"] == 0
-    hot.guests = {"10.0.0.7": GUEST, "10.0.0.8": GUEST, "10.0.0.9": world.b.hot.mac}
+    heartbeat.guests = {"10.0.0.7": GUEST, "10.0.0.8": GUEST, "10.0.0.9": world.b.heartbeat.mac}
     with pytest.raises(ChecksFailed) as failed:
         save("10.0.0.7/32", "10.0.0.8/32")
     assert [(one.key, one.field) for one in failed.value.findings] == [("address_in_use", "aliases.1.address")]
     save("10.0.0.7/32", "10.0.0.9/32")  # the other gateway answers for what moves
-    assert hot.probed[0] == {"lan0": ["10.0.0.7"]} and hot.probed[-1] == {"lan0": ["10.0.0.9"]}
+    assert heartbeat.probed[0] == {"lan0": ["10.0.0.7"]} and heartbeat.probed[-1] == {"lan0": ["10.0.0.9"]}

@@ -248,7 +248,7 @@ def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
     with pytest.raises(ValueError, match="too many addresses"):
         checks.ports_from(ports)
     assert len(checks.ports_from(ports[:40])) == 40
-    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(checks.MOST_PORTS + 1)]
+    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(checks.MAX_PORTS + 1)]
     with pytest.raises(ValueError, match="at most 2048"):
         checks.ports_from(many)
     assert len(checks.ports_from(many[1:])) > MAX_NETWORKS + 256

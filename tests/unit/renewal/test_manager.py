@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
-from tests.unit.gateways import FakeHot, Gateway, World, in_memory, without_real_links
+from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
 
 
 def certificate(number: int, days: float = 365) -> Certificate:
@@ -26,23 +26,23 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         world = World(root)
         for number, gateway in enumerate((world.a, world.b), 1):
             shows(gateway, certificate(number))
-            hears(gateway.hot)
+            hears(gateway.heartbeat)
         world.form()
         yield world
         world.close()
 
 
-def hears(hot: FakeHot) -> None:
+def hears(heartbeat: FakeHeartbeat) -> None:
     """Let a gateway know the other one's role, as by its heartbeats."""
-    snapshot = hot.snapshot
+    snapshot = heartbeat.snapshot
 
     def with_role() -> dict[str, Any]:
         found = snapshot()
-        if found["peer"] is not None and hot.other is not None:
-            found["peer"]["role"] = hot.other.role
+        if found["peer"] is not None and heartbeat.other is not None:
+            found["peer"]["role"] = heartbeat.other.role
         return found
 
-    hot.snapshot = with_role  # type: ignore[method-assign]
+    heartbeat.snapshot = with_role  # type: ignore[method-assign]
 
 
 def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> None:
@@ -100,7 +100,7 @@ def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, see
         assert "Nothing was changed" in refused.value.message
     with pytest.raises(RequestRefused):
         world.a.service.maintenance(on=True)
-    assert world.a.hot.role == "active" and not world.a.hot.requests
+    assert world.a.heartbeat.role == "active" and not world.a.heartbeat.requests
     world.a.service.renewal_end()
     assert world.a.service.failover()["to"] == "B", "without a renewal it is the operator's business"
 
@@ -134,7 +134,7 @@ def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> 
     world.cut = False
     run_job(world.b)
     assert guide_of(world.b) is None
-    world.a.hot.role, world.b.hot.role = "active", "passive"
+    world.a.heartbeat.role, world.b.heartbeat.role = "active", "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
     assert guide_of(world.a).number == begun.number + 1
 
@@ -185,7 +185,7 @@ def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(
     shows(world.b, None, boot="second")  # certificates are another matter
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
-    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.PROTOCOL_LEAST", 99)  # of the next one to tell
+    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
     told = world.b.service._renewal.own()
     monkeypatch.undo()
     a._renewal._take({"facts": told.as_dict(), "guide": None})

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication import alarms, manager, peer_replies
 from flask_hsmx_cluster.replication.alarms import CALM_S, FOLLOW_ALARM_S, GONE_S, PROBLEM_ALARM_S, ApplyWatch
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, FACTS_EVERY_S, ReplicationManager
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, FACTS_INTERVAL_S, ReplicationManager
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
@@ -127,7 +127,7 @@ class Gateway:
                                 there=None)  # fmt: skip
         cluster: Any = SimpleNamespace(
             node_id="a" * 32, role=lambda: self.role, heads=lambda: heads, require_heads=lambda: heads,
-            hot=SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}}),
+            heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}}),
             config=SimpleNamespace(
                 state_dir=str(directory), scope=SCOPE.to_json(), node_name="gw-b", synchronous=True,
                 firmware_version=self.firmware["own"]),
@@ -137,12 +137,12 @@ class Gateway:
             signing_key=lambda: SimpleNamespace(secret=b"s" * 32),
         )  # fmt: skip
         self.handlers: dict[str, Any] = {}
-        exchange: Any = SimpleNamespace(
+        rpc: Any = SimpleNamespace(
             handle=lambda verb, handler: self.handlers.update({verb: handler}),
             ask=self.ask_peer,
         )
         link: Any = self.link
-        self.side = ReplicationManager(cluster, exchange, link)
+        self.side = ReplicationManager(cluster, rpc, link)
         self.side.set_up()
 
     def ask_peer(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
@@ -272,7 +272,7 @@ def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     assert "only gw-a shares bill" in alarm["text"] and alarm["remedy"].startswith(says)
     assert gateway.handlers["data_facts"]("", {})["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
-    gateway.tend(int(FACTS_EVERY_S))
+    gateway.tend(int(FACTS_INTERVAL_S))
     gateway.side.compare()
     gateway.tend()
     assert gateway.alarms() == {}
@@ -286,7 +286,7 @@ def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gat
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a tells: It fell behind."
     assert gateway.handlers["data_facts"]("", {})["alarms"] == []
     gateway.told = {}
-    gateway.now += FACTS_EVERY_S
+    gateway.now += FACTS_INTERVAL_S
     assert gateway.side.compare() == "not yet: It did not answer."
     gateway.tend()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"

@@ -91,7 +91,7 @@ def prepare(world: World, name: str) -> None:
 
 def state_of(world: World) -> list[Any]:
     return [
-        (one.store.heads(), one.store.keys(), one.store.joining(), one.store.peer(), one.hot.membership)
+        (one.store.heads(), one.store.keys(), one.store.joining(), one.store.peer(), one.heartbeat.membership)
         for one in world.gateways.values()
     ]
 
@@ -146,7 +146,7 @@ def test_database_silent_on_the_first_gateway_refuses_the_creation(
     databases["A"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
     with pytest.raises(ChecksFailed, match="cannot be reached"):
         world.a.service.create(settings_of_one())
-    assert world.a.store.heads() is None and world.a.hot.membership is None
+    assert world.a.store.heads() is None and world.a.heartbeat.membership is None
 
 
 def test_what_prepare_would_change_refuses_the_creation(world: World, databases: dict[str, Database]) -> None:
@@ -315,13 +315,13 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
     idle = not begun and not any(name in jobs for name in world.a.service.data_jobs())
     assert idle, "nothing is shared: nothing runs"
     assert "not prepared" in str(jobs["replication: set-up"][1]()) and world.a.service.status()["data"] is None
-    told = len(world.a.hot.applied)
+    told = len(world.a.heartbeat.applied)
     prepare(world, "A")
     assert jobs["replication: set-up"][1]() == "in force"
     assert databases["A"].shared and "configure" in databases["A"].asked
-    assert world.a.hot.applied[told:] == [world.a.hot.membership], "the heartbeat loop is told, once"
+    assert world.a.heartbeat.applied[told:] == [world.a.heartbeat.membership], "the heartbeat loop is told, once"
     jobs["replication: set-up"][1]()
-    assert len(world.a.hot.applied) == told + 1
+    assert len(world.a.heartbeat.applied) == told + 1
     assert begun == list(world.a.service.data_jobs()), "begun once"
     assert world.a.service.status()["data"]["set_up"]
 
@@ -345,7 +345,7 @@ def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> Non
 
 def test_the_largest_scope_fits_into_a_message_of_the_pairing() -> None:
     tables = tuple(TableScope("public", f"{'x' * 50}{number:04d}", "shared") for number in range(MAX_TABLES))
-    findings = requirements.MOST_FINDINGS * [Finding("table_missing", "x" * 150, "y" * 80).as_dict()]
+    findings = requirements.MAX_FINDINGS * [Finding("table_missing", "x" * 150, "y" * 80).as_dict()]
     told = Database(0).told(Scope(tables)) | {"findings": findings}
     assert len(json.dumps(told)) < pairing.MAX_MESSAGE - 1000
     assert len(DatabaseFacts.from_dict(told).tables) == MAX_TABLES

@@ -14,8 +14,8 @@ from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, REHEARSE_MOST_S, ReplicationManager
-from tests.unit.gateways import FakeHot, World, in_memory, port, without_real_links
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_REHEARSE_S, ReplicationManager
+from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
 
 LOOK: dict[str, Any] = {
     "writable": True, "synchronous_standby": "hsmx_cluster", "streams": [], "following": {"under_way": False},
@@ -70,14 +70,14 @@ def side_of(directory: Path, link: Replicator) -> ReplicationManager:
     settings = SimpleNamespace(peer_of=lambda node_id: None, links=())
     heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
     cluster: Any = SimpleNamespace(
-        node_id="a" * 32, role=lambda: "active", hot=SimpleNamespace(snapshot=lambda: {"peer": None}),
+        node_id="a" * 32, role=lambda: "active", heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
         store=SimpleNamespace(record=lambda *words: None, heads=lambda: None),
         heads=lambda: heads, require_heads=lambda: heads,
         config=SimpleNamespace(state_dir=str(directory), scope="", node_name="gw-a", synchronous=True),
     )  # fmt: skip
-    exchange: Any = SimpleNamespace(handle=lambda *words: None)
+    rpc: Any = SimpleNamespace(handle=lambda *words: None)
     replicator: Any = link
-    return ReplicationManager(cluster, exchange, replicator)
+    return ReplicationManager(cluster, rpc, replicator)
 
 
 @pytest.fixture
@@ -142,12 +142,12 @@ def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_t
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
         world.links = {"B": link}
-        hot = FakeHot(2)
-        cards, hot.own_ports = hot.own_ports, [port("new0", "02:99:00:00:00:01")]
-        jobs = world.start("B", hot).service.periodic_jobs()
+        heartbeat = FakeHeartbeat(2)
+        cards, heartbeat.own_ports = heartbeat.own_ports, [port("new0", "02:99:00:00:00:01")]
+        jobs = world.start("B", heartbeat).service.periodic_jobs()
         jobs["replication: set-up"][1]()
         assert link.asked == ["stand_by"]
-        hot.own_ports = cards
+        heartbeat.own_ports = cards
         assert jobs["put settings in force"][1]() == "in force"
         assert link.asked[1] == "configure" and "forget" not in link.asked
         world.close()
@@ -186,7 +186,7 @@ def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
 ) -> None:
     link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
     side.rehearse_handover()
-    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < REHEARSE_MOST_S
+    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < MAX_REHEARSE_S
 
 
 @pytest.mark.parametrize(
@@ -199,7 +199,7 @@ def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_wr
     with pytest.raises(RequestRefused, match=words) as refused:
         side.rehearse_handover()
     assert refused.value.remedy.startswith("No write was refused.")
-    assert REHEARSE_MOST_S < clock.now - 100 < REHEARSE_MOST_S + 2
+    assert MAX_REHEARSE_S < clock.now - 100 < MAX_REHEARSE_S + 2
 
 
 @pytest.mark.parametrize("broken", ["not writable", "does not answer"])
@@ -266,6 +266,6 @@ def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: Replication
         waited.append(timeout_s)
         raise ClusterError("It did not answer in time.")
 
-    side._exchange = SimpleNamespace(ask=ask)
+    side._rpc = SimpleNamespace(ask=ask)
     assert side._ask_facts("b" * 32) is None and side._ask_facts("b" * 32) is None
     assert waited == [manager.ASK_S, manager.ASK_AGAIN_S]

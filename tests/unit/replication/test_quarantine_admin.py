@@ -93,7 +93,7 @@ class Two:
         self.admin = {node: self._admin(node, active) for node in (A, B)}
         self.verbs = {A: DataVerbs(), B: DataVerbs()}
         for node, verbs in self.verbs.items():
-            verbs._desk = self.admin[node]
+            verbs._data_admin = self.admin[node]
 
     def _admin(self, node: str, active: str) -> DataAdmin:
         settings = SimpleNamespace(nodes=NODES, peer_of=lambda own: NODES[1] if own == A else NODES[0])

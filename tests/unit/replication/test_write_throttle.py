@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.commit_mode import CATCH_UP_S, GIVE_UP_S, MOST_MS, WriteThrottle
+from flask_hsmx_cluster.replication.commit_mode import CATCH_UP_S, GIVE_UP_S, MAX_MS, WriteThrottle
 
-LOOK_EVERY_S = 0.2
+LOOK_INTERVAL_S = 0.2
 BYTES = 300.0  #: of a transaction
 
 
@@ -40,7 +40,7 @@ class Model:
 
     @property
     def seconds(self) -> float:
-        return len(self.brakes) * LOOK_EVERY_S
+        return len(self.brakes) * LOOK_INTERVAL_S
 
     def rate(self, ms: float) -> float:
         """Return how many transactions all clients together write in a second."""
@@ -50,10 +50,10 @@ class Model:
         number = len(self.brakes)
         if number % self.told_every == 0:
             self.told = self.applied
-        ms = self.brake.look(number * LOOK_EVERY_S, int(self.written), int(self.told))
+        ms = self.brake.look(number * LOOK_INTERVAL_S, int(self.written), int(self.told))
         self.brakes.append(ms)
-        self.written += self.rate(ms) * LOOK_EVERY_S * BYTES
-        self.applied = min(self.written, self.applied + self.applies * LOOK_EVERY_S * BYTES)
+        self.written += self.rate(ms) * LOOK_INTERVAL_S * BYTES
+        self.applied = min(self.written, self.applied + self.applies * LOOK_INTERVAL_S * BYTES)
         return ms
 
     def until_caught_up(self, most_s: float) -> None:
@@ -61,7 +61,7 @@ class Model:
         while True:
             before = self.written
             self.step()
-            assert all(0 <= ms <= MOST_MS for ms in self.brakes)
+            assert all(0 <= ms <= MAX_MS for ms in self.brakes)
             assert self.seconds < most_s, "it does not catch up"
             if self.applied >= before:
                 return
@@ -75,10 +75,10 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
     """In twice the time that it would take if nobody wrote, and some seconds."""
-    slowest, fastest = clients / (each_s + MOST_MS / 1000), clients / each_s
+    slowest, fastest = clients / (each_s + MAX_MS / 1000), clients / each_s
     applies = 2 * slowest + share * max(0.0, fastest - 2 * slowest)
     model = Model(clients, each_s, applies, behind_s * applies, told_every)
-    learnt_s = (told_every + 8) * LOOK_EVERY_S  # until it is at its most
+    learnt_s = (told_every + 8) * LOOK_INTERVAL_S  # until it is at its most
     written_meanwhile = fastest * (CATCH_UP_S + learnt_s)
     model.until_caught_up(CATCH_UP_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
@@ -104,8 +104,8 @@ def test_the_brake_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() -> 
     for applied in (2500, 2000, None):
         brake = WriteThrottle()
         for look in range(20):
-            brake.look(look * LOOK_EVERY_S, 2000, 500)
-        assert brake.ms == MOST_MS
+            brake.look(look * LOOK_INTERVAL_S, 2000, 500)
+        assert brake.ms == MAX_MS
         assert brake.look(4, 2500, applied) == 0
         assert brake.look(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
 
@@ -114,8 +114,8 @@ def test_a_gateway_that_stands_still_is_waited_for_no_longer_until_it_goes_on() 
     brake, at = WriteThrottle(), 0.0
     while at < GIVE_UP_S:
         brake.look(at, int(10_000 + at * 1000), 5000)
-        at += LOOK_EVERY_S
-    assert brake.ms == MOST_MS
-    assert brake.look(at + LOOK_EVERY_S, 50_000, 5000) == 0
+        at += LOOK_INTERVAL_S
+    assert brake.ms == MAX_MS
+    assert brake.look(at + LOOK_INTERVAL_S, 50_000, 5000) == 0
     assert brake.look(at + 100, 99_000, 5000) == 0
     assert brake.look(at + 101, 100_000, 96_000) > 0, "it goes on, and has reached a new low"

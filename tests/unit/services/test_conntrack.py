@@ -137,7 +137,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def tracking(told: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
     """A participant whose time limits do not run out on a starved machine."""
-    for limit in ("_READY_S", "_HELD_MOST_S", "_COMMIT_WAITED_S"):
+    for limit in ("_READY_S", "_MAX_HELD_S", "_COMMIT_WAITED_S"):
         monkeypatch.setattr(conntrack, limit, 600.0)
     participant = ConnectionTracking()
     yield participant

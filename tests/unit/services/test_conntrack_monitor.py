@@ -33,11 +33,11 @@ class Pair:
 
         cluster: Any = SimpleNamespace(
             config=SimpleNamespace(node_name=name),
-            hot=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
+            heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
             store=SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text)),
         )
-        exchange: Any = SimpleNamespace(handle=lambda *_: None, ask=ask)
-        return conntrack_monitor.ConntrackMonitor(cluster, exchange, lambda _participant: self.shown[name])
+        rpc: Any = SimpleNamespace(handle=lambda *_: None, ask=ask)
+        return conntrack_monitor.ConntrackMonitor(cluster, rpc, lambda _participant: self.shown[name])
 
     def after(self, seconds: int) -> list[str]:
         """Let time pass; return the alarms of both."""

@@ -24,7 +24,7 @@ class Gateway:
     """The real judgement, on findings that the test makes up. It is its own cluster, fast half and exchange."""
 
     def __init__(self, pair: Pair) -> None:
-        self.pair, self.hot = pair, self
+        self.pair, self.heartbeat = pair, self
         self.config = SimpleNamespace(services=ServicesConfig(guest_checks=CHECKS).to_json())
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # to those who come through the wire

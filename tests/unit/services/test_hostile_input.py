@@ -49,7 +49,7 @@ def test_what_a_program_prints_takes_no_more_than_so_much_memory(tmp_path: Path)
     done = tmp_path / "done"
     program = Program(["/bin/sh", "-c", f"yes no good | head -c 9000000; touch {done}; sleep 3600"], str(tmp_path))
     assert within(60, done.exists)
-    assert program._output is not None and os.fstat(program._output.fileno()).st_size == subprocesses.OUTPUT_MOST
+    assert program._output is not None and os.fstat(program._output.fileno()).st_size == subprocesses.MAX_OUTPUT
     with pytest.raises(CommandFailed, match="not done within"):
         program.succeed(0)
 

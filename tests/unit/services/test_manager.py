@@ -44,7 +44,7 @@ def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
     cluster, link = world.a.service._cluster, Link()
     cluster.config = replace(cluster.config, **config)
     client = ServicesClient(None, lambda *_: None)
-    return ServicesManager(cluster, world.a.service._exchange, link, client), link  # type: ignore[arg-type]
+    return ServicesManager(cluster, world.a.service._rpc, link, client), link  # type: ignore[arg-type]
 
 
 def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -> None:
@@ -105,7 +105,7 @@ def test_a_process_that_hangs_for_long_is_started_again(world: World, monkeypatc
     with pytest.raises(WorkerDown):
         side.look()
     assert link.runs, "it may be busy"
-    monkeypatch.setattr(manager, "SILENT_MOST_S", 0.0)
+    monkeypatch.setattr(manager, "MAX_SILENT_S", 0.0)
     with pytest.raises(WorkerDown):
         side.look()
     assert not link.runs

@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.pppoe.participant import RELEASE_S
 from flask_hsmx_cluster.services.managed_services import END_S
-from flask_hsmx_cluster.services.orchestrator import ALONE_MOST_S, Orchestrator
+from flask_hsmx_cluster.services.orchestrator import MAX_ALONE_S, Orchestrator
 from flask_hsmx_cluster.services.participant import Stage
 from tests.waiting import within
 
@@ -77,7 +77,7 @@ def test_an_operators_wish_reaches_the_participant_that_takes_wishes() -> None:
 
 def test_a_hand_over_waits_until_the_last_of_it_has_been_killed() -> None:
     """What is killed only after the role was passed on may meet the other gateway's."""
-    assert max(RELEASE_S, END_S) < ALONE_MOST_S
+    assert max(RELEASE_S, END_S) < MAX_ALONE_S
 
 
 class Noting:

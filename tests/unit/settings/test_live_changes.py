@@ -20,8 +20,8 @@ FORMER, NEW = ("10.9.0.{}", "10.8.0.{}"), ("10.7.0.{}", "10.6.0.{}")
 def world(world: World) -> World:
     """The two, with the new addresses on their ports already."""
     for gateway in (world.a, world.b):
-        for port, address in zip(gateway.hot.own_ports[1:], NEW, strict=True):
-            port["addresses"].append(f"{address.format(gateway.hot.number)}/24")
+        for port, address in zip(gateway.heartbeat.own_ports[1:], NEW, strict=True):
+            port["addresses"].append(f"{address.format(gateway.heartbeat.number)}/24")
     return world
 
 
@@ -64,7 +64,7 @@ def test_one_that_was_absent_is_reached_by_the_links_that_it_knows(
     if restarted:
         gateway = world.gateways[restarted]
         gateway.store.close()
-        world.start(restarted, gateway.hot)
+        world.start(restarted, gateway.heartbeat)
     world.cut = False
     service = world.gateways[asks].service
     service.on_peer_revision(99)  # its heartbeats name another one
@@ -88,9 +88,9 @@ def test_whatever_message_is_lost_they_come_together(world: World, lost: int) ->
     change(world, "A", NEW)
     world.tap = lambda _to, _path, deliver: deliver()
     for name in "AB":
-        hot = world.gateways[name].hot
-        hot.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
-        world.gateways[name].service.on_peer_revision(hot.revision_of_peer)
+        heartbeat = world.gateways[name].heartbeat
+        heartbeat.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
+        world.gateways[name].service.on_peer_revision(heartbeat.revision_of_peer)
     world.a.service._revisions.deliver()
     assert both_have(world, NEW)
     assert not world.a.service.status()["cluster"]["pending"]
@@ -99,7 +99,7 @@ def test_whatever_message_is_lost_they_come_together(world: World, lost: int) ->
 def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_switched(world: World) -> None:
     world.cut = True
     change(world, "A", NEW)
-    membership = world.a.hot.membership
+    membership = world.a.heartbeat.membership
     assert membership is not None
     paths = {path.name: (path.ends, path.former) for path in topology.udp_paths(membership, 5405)}
     assert paths["sync"] == (
@@ -108,7 +108,7 @@ def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_swit
     world.cut = False
     world.b.service.on_peer_revision(99)
     world.b.service._revisions.deliver()
-    membership = world.b.hot.membership
+    membership = world.b.heartbeat.membership
     assert membership is not None and [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
 
 
@@ -122,13 +122,13 @@ def test_a_link_over_which_nothing_passes_is_refused(world: World, monkeypatch: 
 
 def test_a_virtual_ip_that_moves_is_no_strangers_because_a_gateway_answers_for_it(world: World) -> None:
     for gateway in (world.a, world.b):
-        mac = f"02:00:00:00:03:0{gateway.hot.number}"
-        gateway.hot.own_ports.append({**gateway.hot.own_ports[0], "name": "lan1", "mac": mac})
+        mac = f"02:00:00:00:03:0{gateway.heartbeat.number}"
+        gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "mac": mac})
     settings = world.b.service.settings()
     settings["settings"]["virtual_ips"][0] |= {"port": "lan1", "off_subnet": True}
-    world.b.hot.stranger = world.a.hot.mac
+    world.b.heartbeat.stranger = world.a.heartbeat.mac
     assert world.b.service.propose(settings["settings"], settings["revision"])["delivered"]
-    world.b.hot.stranger = "02:00:00:00:0f:01"
+    world.b.heartbeat.stranger = "02:00:00:00:0f:01"
     settings["settings"]["virtual_ips"][0]["address"] = "10.0.0.111/24"
     with pytest.raises(ChecksFailed, match="Another machine"):
         world.b.service.propose(settings["settings"], settings["revision"] + 1)
@@ -137,11 +137,11 @@ def test_a_virtual_ip_that_moves_is_no_strangers_because_a_gateway_answers_for_i
 def test_a_virtual_ip_does_not_move_to_a_port_without_a_carrier(world: World) -> None:
     for gateway in (world.a, world.b):
         dead = gateway is world.b
-        gateway.hot.own_ports.append({**gateway.hot.own_ports[0], "name": "lan1", "carrier": not dead})
+        gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "carrier": not dead})
     settings = world.a.service.settings()
     settings["settings"]["virtual_ips"][0] |= {"port": "lan1", "off_subnet": True}
     with pytest.raises(ChecksFailed, match="The port lan1 of B has no carrier") as failed:
         world.a.service.propose(settings["settings"], settings["revision"])
     assert failed.value.findings[0].field == "virtual_ips.0.port"
-    world.b.hot.own_ports[-1]["carrier"] = True
+    world.b.heartbeat.own_ports[-1]["carrier"] = True
     assert world.a.service.propose(settings["settings"], settings["revision"])["delivered"]
