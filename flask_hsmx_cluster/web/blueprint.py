@@ -9,6 +9,7 @@ from flask import Blueprint, Response
 from ..extension import state
 from ..files import web as files_web
 from ..firewall import web as firewall_web
+from ..history import web as history_web
 from ..interfaces import web as interfaces_web
 from ..networks import web as networks_web
 from ..notify import web as notify_web
@@ -16,6 +17,7 @@ from ..pppoe import web as pppoe_web
 from ..renewal import web as renewal_web
 from ..replication import web as replication_web
 from ..replication.quarantine import web as quarantine_web
+from ..settings import web as settings_web
 from ..text import status as words
 from ..translate import gettext, ngettext
 from . import access, api, host_compatibility, monitoring, openapi, peer, promise, views
@@ -33,8 +35,8 @@ def create_blueprint() -> Blueprint:
     blueprint.after_request(_add_security_headers)
     blueprint.context_processor(_template_names)
     for module in (
-        views, quarantine_web, files_web, networks_web, interfaces_web, firewall_web, pppoe_web, notify_web,
-        renewal_web, promise, api, replication_web, openapi, monitoring, peer,
+        views, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web, firewall_web,
+        pppoe_web, notify_web, renewal_web, promise, api, replication_web, openapi, monitoring, peer,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

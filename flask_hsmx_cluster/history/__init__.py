@@ -1,0 +1,1 @@
+"""What happened: events, the timeline, incidents, graphs and the support bundle."""
