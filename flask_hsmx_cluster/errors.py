@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar
@@ -12,6 +13,37 @@ from .sentence import Sentence
 Values = dict[str, str | None]
 #: Characters of one row of a conflict.
 _CONFLICT_CHARACTERS = 6000
+_TIMED_OUT = Sentence("the operation timed out")
+_CLOSED = Sentence("the connection was closed unexpectedly")
+_DENIED = Sentence("permission was denied")
+_CAUSES = {
+    errno.ECONNREFUSED: Sentence("the connection was refused"),
+    errno.ECONNRESET: _CLOSED,
+    errno.ECONNABORTED: _CLOSED,
+    errno.EPIPE: _CLOSED,
+    errno.ETIMEDOUT: _TIMED_OUT,
+    errno.EHOSTUNREACH: Sentence("the host is unreachable"),
+    errno.EHOSTDOWN: Sentence("the host is unreachable"),
+    errno.ENETUNREACH: Sentence("the network is unreachable"),
+    errno.ENETDOWN: Sentence("the interface is down"),
+    errno.ENODEV: Sentence("the interface or device does not exist"),
+    errno.EADDRINUSE: Sentence("the address or port is already in use"),
+    errno.EADDRNOTAVAIL: Sentence("this gateway does not have the address"),
+    errno.EMSGSIZE: Sentence("the packet is too large"),
+    errno.EACCES: _DENIED,
+    errno.EPERM: _DENIED,
+    errno.ENOENT: Sentence("the file or directory does not exist"),
+    errno.EEXIST: Sentence("it already exists"),
+    errno.ENOTDIR: Sentence("a part of the path is not a directory"),
+    errno.EISDIR: Sentence("the path is a directory"),
+    errno.ENOSPC: Sentence("the disk is full"),
+    errno.EDQUOT: Sentence("the disk quota is exceeded"),
+    errno.EROFS: Sentence("the file system is read-only"),
+    errno.EIO: Sentence("the disk reported an input/output error"),
+    errno.ENOMEM: Sentence("there is not enough memory"),
+    errno.EMFILE: Sentence("too many files are open"),
+    errno.ENFILE: Sentence("too many files are open"),
+}
 
 
 class ClusterError(Exception):
@@ -190,3 +222,45 @@ class ChecksFailed(ClusterError):
 
     def as_dict(self) -> dict[str, object]:
         return {**super().as_dict(), "findings": [finding.as_dict() for finding in self.findings]}
+
+
+def cause_of(error: BaseException) -> str:
+    """Return the cause of an exception in plain words, to follow a colon: "the connection was refused".
+
+    Common causes are translatable sentences. Any other is the first line of the exception's own message.
+    """
+    if isinstance(error, ClusterError):
+        return error.message
+    if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib
+        return cause_of(wrapped)
+    if isinstance(error, OSError) and (cause := _system_cause(error)):
+        return Sentence("%(cause)s (%(path)s)", cause=cause, path=error.filename) if error.filename else cause
+    if isinstance(error, EOFError):
+        return _CLOSED
+    if isinstance(error, MemoryError):
+        return _CAUSES[errno.ENOMEM]
+    if error.args and isinstance(error.args[0], Sentence):
+        return error.args[0]
+    kind, message = type(error).__name__, str(error).strip().partition("\n")[0]
+    if "Timeout" in kind:  # subprocess and database drivers have classes of their own
+        return _TIMED_OUT
+    if not message or isinstance(error, LookupError | TypeError | AttributeError | AssertionError):
+        return Sentence("an internal error occurred (%(kind)s)", kind=kind)
+    return message
+
+
+def _system_cause(error: OSError) -> str:
+    # By name, because the agent must not load ssl. Their numbers are not errno values.
+    kinds = {kind.__name__ for kind in type(error).__mro__}
+    if "gaierror" in kinds:
+        return Sentence("the host name could not be resolved")
+    if "SSLError" in kinds:
+        if detail := getattr(error, "verify_message", None):
+            return Sentence("the TLS certificate was rejected (%(detail)s)", detail=detail)
+        detail = str(getattr(error, "reason", None) or error.strerror or error).replace("_", " ").lower()
+        return Sentence("the TLS connection failed (%(detail)s)", detail=detail)
+    if error.errno in _CAUSES:
+        return _CAUSES[error.errno]
+    if isinstance(error, TimeoutError):
+        return _TIMED_OUT
+    return _CLOSED if isinstance(error, ConnectionError) and not error.args else error.strerror or ""
