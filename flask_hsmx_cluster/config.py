@@ -18,6 +18,7 @@ from .arbiter.config import MOST_ENDPOINTS, ArbiterConfig, address_of
 from .errors import ClusterError, ConfigError
 from .files.config import Files, Tree, check_together, tree_from
 from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
+from .translations import LANGUAGES
 
 T = TypeVar("T")
 #: The firmware's version, or a callable that returns it.
@@ -58,7 +59,7 @@ class ConfigVars:
     SERVICES = "HSMX_CLUSTER_SERVICES"
     #: Commands that are called at a change of role: see docs/services.md. A list, or its JSON. Default: none.
     HOOKS = "HSMX_CLUSTER_HOOKS"
-    #: Checks of portal, DHCP, DNS and uplink: see docs/guests.md. A list, or its JSON. Default: none.
+    #: Checks of portal, DHCP, DNS and uplink: see docs/services.md. A list, or its JSON. Default: none.
     GUEST_CHECKS = "HSMX_CLUSTER_GUEST_CHECKS"
     #: URL prefix of the pages. Default ``/network/cluster``. The same on both gateways.
     URL_PREFIX = "HSMX_CLUSTER_URL_PREFIX"
@@ -78,9 +79,9 @@ class ConfigVars:
     METRICS_TOKEN = "HSMX_CLUSTER_METRICS_TOKEN"
     #: Whether ``/health`` and ``/role`` answer anybody. Default False: whoever may view the pages.
     PUBLIC_HEALTH = "HSMX_CLUSTER_PUBLIC_HEALTH"
-    #: The agent's own nftables table: ``off``, or ``table``: see docs/firewall.md. Default ``off``.
+    #: The agent's own nftables table: ``off``, or ``table``. Default ``off``.
     FIREWALL = "HSMX_CLUSTER_FIREWALL"
-    #: Replicated directories: see docs/files.md. A list, or its JSON. Default: none.
+    #: Replicated directories: see docs/services.md. A list, or its JSON. Default: none.
     FILES = "HSMX_CLUSTER_FILES"
     #: Seconds between two full passes over them. Default 60.
     FILES_EVERY = "HSMX_CLUSTER_FILES_EVERY"
@@ -92,7 +93,7 @@ class ConfigVars:
     RSYNC_PORT = "HSMX_CLUSTER_RSYNC_PORT"
     #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none.
     HTTPS = "HSMX_CLUSTER_HTTPS"
-    #: A third party that is asked where the two gateways do not hear each other: see docs/arbiter.md. One or more of
+    #: A third party that is asked where the two gateways do not hear each other. One or more of
     #: ``https://ADDRESS:PORT``, a list or a text with spaces between. Default: none.
     ARBITER = "HSMX_CLUSTER_ARBITER"
     #: The arbiter's CA certificate, a PEM file.
@@ -103,6 +104,8 @@ class ConfigVars:
     ARBITER_KEY = "HSMX_CLUSTER_ARBITER_KEY"
     #: Prefer an outage to split-brain. Default False; the same on both gateways.
     ARBITER_REQUIRED = "HSMX_CLUSTER_ARBITER_REQUIRED"
+    #: Language of e-mails, and of the pages without Flask-Babel: ``en``, ``de``, ``fr`` or ``nl``. Default ``en``.
+    LANGUAGE = "HSMX_CLUSTER_LANGUAGE"
     #: Log level of the agent: DEBUG, INFO, WARNING or ERROR. Default INFO.
     LOG_LEVEL = "HSMX_CLUSTER_LOG_LEVEL"
 
@@ -139,6 +142,7 @@ class Config:
     arbiter: ArbiterConfig | None
     log_level: str
     guest_checks: tuple[GuestCheck, ...] = ()
+    language: str = "en"
 
     @classmethod
     def load(
@@ -171,7 +175,7 @@ class Config:
             passive_internet=_outside(values),
             services=tuple(_stated(values, ConfigVars.SERVICES, service_from)),
             hooks=tuple(_stated(values, ConfigVars.HOOKS, hook_from)),
-            guest_checks=tuple(_stated(values, ConfigVars.GUEST_CHECKS, guest_check_from, "docs/guests.md")),
+            guest_checks=tuple(_stated(values, ConfigVars.GUEST_CHECKS, guest_check_from)),
             url_prefix=_prefix(values, register_blueprint),
             base_template=_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
             network_settings_url=_link(values, ConfigVars.NETWORK_SETTINGS_URL),
@@ -186,6 +190,7 @@ class Config:
             https=_https(values),
             arbiter=_arbiter(values),
             log_level=_level(values),
+            language=_one_of(values, ConfigVars.LANGUAGE, *LANGUAGES),
         )
 
     def firmware(self) -> str:
@@ -328,7 +333,8 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
             raise _refuse(stated[0], f"has no effect without {key}.", f"Set {key}, or remove {stated[0]}.")
         return None
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
-        raise _refuse(key, f"must be a list of at most {MOST_ENDPOINTS}, not {given!r:.60}.", "See docs/arbiter.md.")
+        raise _refuse(key, f"must be a list of at most {MOST_ENDPOINTS}, not {given!r:.60}.",
+                      "Name each member of etcd as https://ADDRESS:PORT.")
     for endpoint in endpoints:
         try:
             address_of(endpoint)
@@ -337,7 +343,7 @@ def _arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
                           "For example https://192.0.2.7:2379.") from None
     for name in files:
         if not values.get(name):
-            raise _refuse(name, f"is not set, but {key} is.", "See docs/arbiter.md.")
+            raise _refuse(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
     ca, certificate, secret = (str(_path(values, name, "")) for name in files)
     return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
 
@@ -370,7 +376,7 @@ def _database(values: Mapping[str, Any]) -> str | None:
 
 
 def _files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
-    trees: tuple[Tree, ...] = tuple(_stated(values, ConfigVars.FILES, tree_from, "docs/files.md"))
+    trees: tuple[Tree, ...] = tuple(_stated(values, ConfigVars.FILES, tree_from))
     try:
         check_together(trees)
     except ConfigError as error:
@@ -394,16 +400,14 @@ def _files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
     return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
 
 
-def _stated(
-    values: Mapping[str, Any], key: str, read: Callable[[object], T], see: str = "docs/services.md"
-) -> Iterable[T]:
+def _stated(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:
     given = values.get(key) or ()
     try:
         stated = json.loads(given) if isinstance(given, str) else given
     except (ValueError, RecursionError):
         stated = None
     if not isinstance(stated, list | tuple):
-        raise _refuse(key, f"must be a list, not {given!r:.60}.", f"See {see}.")
+        raise _refuse(key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON.")
     for entry in stated:
         try:
             yield read(entry)
@@ -430,10 +434,10 @@ def _link(values: Mapping[str, Any], key: str) -> str:
     return url
 
 
-def _one_of(values: Mapping[str, Any], key: str, default: str, other: str) -> str:
+def _one_of(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:
     word = _text(values, key, default)
-    if word not in (default, other):
-        raise _refuse(key, f"must not be {word!r:.60}.", f"Use {default} or {other}.")
+    if word not in (default, *others):
+        raise _refuse(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
     return word
 
 

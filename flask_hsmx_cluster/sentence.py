@@ -1,15 +1,14 @@
 """The sentences of alarms, events and errors: a key and its values, which the reader's side can translate.
 
-The key is the English text with ``%(name)s`` placeholders, as in gettext. A text without values is its own key, and
-stays a plain ``str``. JSON carries the English text in its place, and the keys beside it under ``sentences``: programs
-and older gateways read only the text.
+The key is the English text with ``%(name)s`` placeholders, as in gettext. JSON carries the English text in its place,
+and the keys beside it under ``sentences``: programs and older gateways read only the text.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, SupportsIndex
 
 _PLACEHOLDER = re.compile(r"%(?:\((\w+)\)s|%)")
@@ -44,6 +43,12 @@ class Sentence(str):
     def strip(self, characters: str | None = None) -> str:
         part = super().strip(characters)
         return self if part == self else part
+
+
+def joined(parts: Iterable[str], separator: str = " ") -> Sentence:
+    """Return texts as one, without the empty ones. Each keeps its key."""
+    values = {f"p{index}": part for index, part in enumerate(filter(None, parts))}
+    return Sentence(separator.replace("%", "%%").join(f"%({name})s" for name in values), **values)
 
 
 def keys_in(data: object) -> dict[str, Any]:

@@ -1,49 +1,108 @@
-"""Translation of what people read: by Flask-Babel where the host has it, else plain English."""
+"""The reader's language and time zone. Pages follow the request; command line and REST are English."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import nullcontext
-from functools import cache
-from pathlib import Path
+from contextlib import suppress
+from datetime import UTC, datetime, tzinfo
 from typing import Any
+from zoneinfo import ZoneInfo
 
-from flask import current_app, has_request_context
+from flask import current_app, has_request_context, request
+from markupsafe import Markup, escape
 
-from .sentence import Sentence
+from .translations import LANGUAGES
+from .translations.catalog import Style, Translator
+
+#: ``cluster.js`` puts the browser's time zone into this cookie.
+ZONE_COOKIE = "hsmx_zone"
+#: ISO 8601, seconds since the epoch, or a datetime. Without a zone it is UTC.
+When = str | float | datetime
 
 
 def gettext(text: str, /, **values: object) -> str:
-    """Return a text or a :class:`~.sentence.Sentence` in the reader's language, with ``%(name)s`` filled in."""
-    if isinstance(text, Sentence) and text.values:
-        return gettext(text.key, **text.values)
-    found = text and _translated(text, lambda catalog: catalog.gettext(text))  # "" would find the catalog's header
-    values = {name: gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
-    return found % values if values else found
+    """Return a text or a :class:`~.sentence.Sentence` in the reader's language, with ``%(name)s`` filled in.
+
+    A value that is markup, such as :func:`moment`, stays markup; all else is escaped then.
+    """
+    translator = _translator()
+    if any(isinstance(value, Markup) for value in values.values()):
+        return escape(translator.template(text)) % translator.filled(**values)
+    return translator.gettext(text, **values)
 
 
-def ngettext(one: str, many: str, number: int, /, **values: object) -> str:
-    """Return the text for a number in the reader's language; ``%(n)s`` is the number."""
-    found = _translated(one if number == 1 else many, lambda catalog: catalog.ngettext(one, many, number))
-    return found % {"n": f"{number:,}", "num": number, **values}  # num: as a host's layout writes it
+def ngettext(one: str, many: str, count: int, /, **values: object) -> str:
+    """Return the text for a count in the reader's language; ``%(n)s`` is the count."""
+    return _translator().ngettext(one, many, count, **values)
 
 
-def _translated(english: str, look_up: Callable[[Any], str]) -> str:
-    if not current_app or "babel" not in current_app.extensions or (ours := _domain()) is None:
-        return english
-    from flask_babel import force_locale, get_domain
-
-    # A host's locale selector asks the request, and a command has none.
-    with nullcontext() if has_request_context() else force_locale(current_app.extensions["babel"].default_locale):
-        found = look_up(ours.get_translations())
-        # The host's layout around our pages calls these functions, too, with texts of its own.
-        return found if found != english else look_up(get_domain().get_translations())
+def language() -> str:
+    """Return the language of the page, for its ``lang`` attribute."""
+    wanted = _translator().language.partition("_")[0]
+    return wanted if wanted in LANGUAGES else "en"
 
 
-@cache
-def _domain() -> Any:
+def number(value: float, digits: int = 0) -> str:
+    return _translator().number(value, digits)
+
+
+def local_time(when: When) -> datetime:
+    """Return a time in the reader's zone."""
+    if isinstance(when, str):
+        when = datetime.fromisoformat(when)
+    elif not isinstance(when, datetime):
+        when = datetime.fromtimestamp(when, UTC)
+    return (when if when.tzinfo else when.replace(tzinfo=UTC)).astimezone(_zone())
+
+
+def format_time(when: When, style: Style = "datetime") -> str:
+    """Return a time as the reader writes it. An unreadable one, as the other gateway may send it, stays as it is."""
     try:
-        from flask_babel import Domain
-    except ImportError:
+        return _translator().format_time(local_time(when), style)
+    except (ValueError, OverflowError, OSError):
+        return str(when)
+
+
+def moment(when: When, style: Style = "datetime") -> Markup:
+    """Return a ``<time>`` element."""
+    try:
+        exact = local_time(when).isoformat(timespec="milliseconds")
+    except (ValueError, OverflowError, OSError):
+        return escape(when)
+    return Markup('<time datetime="{}" data-style="{}">{}</time>').format(exact, style, format_time(when, style))
+
+
+def zone_name() -> str:
+    """Return the name of the reader's zone, such as ``Europe/Brussels`` or ``UTC``."""
+    return str(_zone() or datetime.now().astimezone().tzname())
+
+
+#: What templates can call.
+TEMPLATE_NAMES: dict[str, Any] = {"_": gettext} | {
+    function.__name__: function for function in (ngettext, language, number, local_time, format_time, moment, zone_name)
+}
+
+
+def _translator() -> Translator:
+    if not has_request_context() or "/api/" in str(request.url_rule):
+        return Translator()
+    if "babel" in current_app.extensions:
+        from flask_babel import get_domain, get_locale
+
+        return Translator(str(get_locale() or "en"), get_domain().get_translations)
+    state = current_app.extensions.get("hsmx_cluster")
+    return Translator(state.config.language if state else "en")
+
+
+def _zone() -> tzinfo | None:
+    """Return the browser's zone, else the one that the host chooses for the user; None: the gateway's."""
+    if not has_request_context():
         return None
-    return Domain(translation_directories=[str(Path(__file__).parent / "translations")], domain="hsmx_cluster")
+    if name := request.cookies.get(ZONE_COOKIE, "")[:64]:
+        with suppress(KeyError, ValueError, OSError):
+            return ZoneInfo(name)
+    if "babel" in current_app.extensions:
+        from flask_babel import get_timezone
+
+        zone: tzinfo = get_timezone()
+        return zone
+    return None

@@ -47,6 +47,7 @@ class AgentConfig:
     :param files: directories that both gateways have, in their JSON form; empty: there are none.
     :param https: address and port of this gateway's own HTTPS server; empty: not stated.
     :param arbiter: a third party that gateways ask when they do not hear each other, in its JSON form; empty: none.
+    :param language: the language of e-mails.
     """
 
     refuses_unknown_keys = True
@@ -73,6 +74,7 @@ class AgentConfig:
     files: str = ""
     https: str = ""
     arbiter: str = ""
+    language: str = "en"
 
     def __post_init__(self) -> None:
         if not self.node_name:

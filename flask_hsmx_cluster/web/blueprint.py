@@ -19,7 +19,7 @@ from ..replication import web as replication_web
 from ..replication.quarantine import web as quarantine_web
 from ..settings import web as settings_web
 from ..text import status as words
-from ..translate import gettext, ngettext
+from ..translate import TEMPLATE_NAMES
 from . import access, api, host_compatibility, monitoring, openapi, peer, promise, views
 
 
@@ -54,8 +54,7 @@ def _add_security_headers(response: Response) -> Response:
 def _template_names() -> dict[str, Any]:
     found = state()
     return {
-        "_": gettext,
-        "ngettext": ngettext,
+        **TEMPLATE_NAMES,
         "words": words,
         "hsmx_base": found.config.base_template,
         "network_settings_url": found.config.network_settings_url,

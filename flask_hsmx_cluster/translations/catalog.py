@@ -1,0 +1,93 @@
+"""Texts, numbers and times in one language. Babel is loaded at its first use: commands and REST never need it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cache
+from pathlib import Path
+from typing import Any, Literal
+
+from ..sentence import Sentence
+from . import LANGUAGES
+
+FOLDER = Path(__file__).parent
+Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
+#: For each style: the CLDR skeleton of its date, and the ``strftime`` format of its time.
+_STYLES: dict[Style, tuple[str, str]] = {
+    "datetime": ("yMMMd", "%H:%M %Z"), "seconds": ("yMMMd", "%H:%M:%S %Z"), "date": ("yMMMd", ""), "day": ("MMMd", ""),
+    "weekday": ("EEEE", ""), "time": ("", "%H:%M"), "clock": ("", "%H:%M:%S"),
+}  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Translator:
+    """:param language: a locale such as ``de`` or ``fr_CH``. Without a catalog for it, texts stay English.
+    :param host: returns the host's catalog, which goes first: the host's layout has texts of its own.
+    """
+
+    language: str = "en"
+    host: Callable[[], Any] | None = None
+
+    def gettext(self, text: str, /, **values: object) -> str:
+        """Return a text or a :class:`~.sentence.Sentence` in this language, with ``%(name)s`` filled in."""
+        if isinstance(text, Sentence):
+            return self.template(text.key) % self.filled(**text.values)
+        return self.template(text) % self.filled(**values) if values else self.template(text)
+
+    def ngettext(self, one: str, many: str, count: int, /, **values: object) -> str:
+        """Return the text for a count, which is ``%(n)s`` in it, or ``%(num)d`` as a host's layout writes it."""
+        found = english = one if count == 1 else many
+        if self.host:
+            found = self.host().ngettext(one, many, count)
+        if found == english and (forms := self._messages().get(one, ()))[1:]:
+            found = forms[count > 1 if self.language.startswith("fr") else count != 1]
+        return found % self.filled(**{"n": self.number(count), "num": count, **values})
+
+    def template(self, key: str) -> str:
+        """Return the translation of a key, with its placeholders."""
+        found: str = self.host().gettext(key) if self.host and key else key  # "" would find the catalog's header
+        return found if found != key else self._messages().get(key, (key,))[0]
+
+    def filled(self, /, **values: object) -> dict[str, object]:
+        """Return values with the sentences among them translated."""
+        return {name: self.gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
+
+    def number(self, value: float, digits: int = 0) -> str:
+        if self.language == "en":
+            return f"{value:,.{digits}f}"
+        from babel.numbers import format_decimal
+
+        return format_decimal(value, f"#,##0.{'0' * digits}".rstrip("."), self.language)
+
+    def format_time(self, when: datetime, style: Style = "datetime") -> str:
+        """Return a time in its own zone, on a 24-hour clock."""
+        from babel.dates import format_date, format_skeleton
+
+        skeleton, clock = _STYLES[style]
+        locale = "en_GB" if self.language == "en" else self.language
+        time = when.strftime(clock) + (f".{when.microsecond // 1000:03}" if style == "clock" else "")
+        if style == "weekday":  # CLDR has no skeleton for it
+            return format_date(when.date(), skeleton, locale)
+        return ", ".join(filter(None, [skeleton and format_skeleton(skeleton, when, locale=locale), time]))
+
+    def _messages(self) -> dict[str, tuple[str, ...]]:
+        return messages(self.language.partition("_")[0])
+
+
+@cache
+def messages(language: str) -> dict[str, tuple[str, ...]]:
+    """Return the translated forms of each English key."""
+    path = FOLDER / f"{language}.po"
+    if language not in LANGUAGES or not path.exists():
+        return {}
+    from babel.messages.pofile import read_po
+
+    with path.open("rb") as file:
+        found = [(_forms(message.id), _forms(message.string)) for message in read_po(file) if not message.fuzzy]
+    return {keys[0]: forms for keys, forms in found if keys[0] and all(forms)}
+
+
+def _forms(text: Any) -> tuple[str, ...]:
+    return (text,) if isinstance(text, str) else tuple(text)
