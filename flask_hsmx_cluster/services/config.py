@@ -158,6 +158,9 @@ class GuestCheck:
     :param port: the guests' network port. Its first shared address is asked.
     :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
     :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
+    :param command: a self-test that both gateways run, such as ``dnsmasq --test``; it exits with 0 if all is well.
+    :param moves_role: None: fail over only if this gateway fails a self-test that the passive one passes. True: also
+        try one failover without such evidence. False: only raise an alarm.
     """
 
     refuses_unknown_keys = True
@@ -170,7 +173,8 @@ class GuestCheck:
     ipv6: bool = False
     every_s: float = 5.0
     limit_s: float = 4.0
-    moves_role: bool = True
+    moves_role: bool | None = None
+    command: Argv = ()
 
     def __post_init__(self) -> None:
         _one_of(self, "kind", tuple(_GUEST_KINDS))
@@ -182,12 +186,18 @@ class GuestCheck:
         _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
         _limit(self)
         _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
-        if type(self.moves_role) is not bool or type(self.ipv6) is not bool:
+        _command(self, "command")
+        if not isinstance(self.moves_role, bool | None) or type(self.ipv6) is not bool:
             raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
             raise _refuse(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
         if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
             raise _refuse(self, f"ask must not be {self.ask!r:.60}", example)
+
+    @property
+    def has_self_test(self) -> bool:
+        """Whether the passive gateway can show that it would do better."""
+        return self.runs_on == "both" or bool(self.command)
 
     def page(self) -> tuple[int, str]:
         """Return TCP port and path of a portal."""

@@ -1,7 +1,8 @@
 """Guest checks: each gateway probes portal, DHCP, DNS and uplink as a guest would.
 
 ``served`` is what the shared address gives: the active gateway asks itself, the passive one asks through the guests'
-network. ``standby`` is what the passive gateway's own server gives, where that runs on both.
+network. ``standby`` is the self-test, which both roles run alike: the check's command, and a request to the gateway's own
+server if that runs on both.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Any
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from .config import GuestCheck, guest_check_from
+from .subprocesses import CommandFailed, Program
 
 _DNS_PORT, _DHCP_SERVER, _DHCP_CLIENT = 53, 67, 68
 _DNS_ERRORS = {2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
@@ -242,40 +244,59 @@ class Finding:
 
 
 class _Asker:
-    """One check in one role, with a thread of its own: a server that hangs delays no other check.
+    """One check in one role, with threads of its own: a server that hangs delays no other check.
 
     :param address: the shared address on the check's port; empty if the settings have none.
     :param device: where the active gateway has that address.
+    :param own: this gateway's own address next to each shared one. Only a passive gateway can look that up.
     """
 
-    def __init__(self, active: bool, check: object, address: str, device: str) -> None:
+    def __init__(self, active: bool, own: dict[str, str], check: object, address: str, device: str) -> None:
         self.check: GuestCheck = guest_check_from(check)
-        self.active, self.address = active, address
+        self.active, self.address, self._own = active, address, own
         self._device = device if active else self.check.port
         self.served, self.standby = Finding(), Finding()
         self.ended = threading.Event()
-        if address:
-            threading.Thread(target=self._run, name=self.check.name, daemon=True).start()
+        for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
+            if address:
+                threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
 
-    def _run(self) -> None:
-        wait_s = min(AGAIN_S, self.check.every_s)
+    def _repeat(self, probe: Callable[[], Finding]) -> None:
+        wait_s = soon_s = min(AGAIN_S, self.check.every_s)
         while not self.ended.wait(wait_s):
-            if self.active:
-                self.served.take(lambda: self._ask(self.address))
-            else:
-                self._stand_by()
-            in_doubt = "doubtful" in (self.served.state, self.standby.state)
-            wait_s = min(AGAIN_S, self.check.every_s) if in_doubt else self.check.every_s
+            wait_s = soon_s if probe().state == "doubtful" else self.check.every_s
 
-    def _stand_by(self) -> None:
-        own = own_address_beside(self.address, self._device)
-        if self.check.runs_on == "both":
-            self.standby.take(lambda: self._ask(own or ("::1" if self.check.ipv6 else "127.0.0.1")))
-        # Without an echo the fault may be this gateway's own cable or switch port.
-        if own and self.check.kind != "uplink" and answers_ping(self.address, self.check.limit_s):
+    def _as_guest(self) -> Finding:
+        if self.active or self._reaches_active():
             self.served.take(lambda: self._ask(self.address))
         else:
             self.served = Finding()
+        return self.served
+
+    def _reaches_active(self) -> bool:
+        """Without an echo, a fault may be this gateway's own cable or switch port."""
+        if self.check.kind == "uplink" or not own_address_beside(self.address, self._device):
+            return False
+        return answers_ping(self.address, self.check.limit_s)
+
+    def _test_self(self) -> Finding:
+        self.standby.take(self._self_test)
+        return self.standby
+
+    def _self_test(self) -> None:
+        check = self.check
+        if check.command:
+            try:
+                Program(check.command, "guest_checks").succeed(check.limit_s)
+            except CommandFailed as error:
+                raise NotServed(error.message) from None
+        if check.runs_on == "both" and check.kind == "uplink":
+            outside(check.targets(), check.limit_s)
+        elif check.runs_on == "both":
+            if not self.active:
+                loopback = "::1" if check.ipv6 else "127.0.0.1"
+                self._own[self.address] = own_address_beside(self.address, self._device) or loopback
+            self._ask(self._own.get(self.address, self.address))
 
     def _ask(self, address: str) -> None:
         check = self.check
@@ -286,10 +307,8 @@ class _Asker:
                 dns(address, check.ask, check.limit_s)
             case "dhcp":
                 dhcp(self._device, address, check.limit_s)
-            case _ if self.active:
-                uplink(self._device, address, check.targets(), check.limit_s)
             case _:
-                outside(check.targets(), check.limit_s)
+                uplink(self._device, address, check.targets(), check.limit_s)
 
 
 class GuestChecks:
@@ -301,6 +320,7 @@ class GuestChecks:
         self._setup: Mapping[str, Any] = {}
         self._active = False
         self._askers: list[_Asker] = []
+        self._own: dict[str, str] = {}
         self._reached: set[str] = set()  #: addresses that the other gateway has ever answered on
 
     def configure(self, setup: Mapping[str, Any]) -> None:
@@ -335,4 +355,5 @@ class GuestChecks:
     def _begin(self, active: bool) -> None:
         for asker in self._askers:
             asker.ended.set()
-        self._active, self._askers = active, [_Asker(active, **placed) for placed in self._setup.get("checks", ())]
+        self._active = active
+        self._askers = [_Asker(active, self._own, **placed) for placed in self._setup.get("checks", ())]

@@ -1,7 +1,7 @@
-"""Turns the results of guest checks into alarms, and into a failover if the peer may do better.
+"""Turns the results of guest checks into alarms, and into a failover if the peer would do better.
 
-A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only after
-the active gateway has asked the passive one what it knows.
+A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only if the
+active gateway fails a self-test that the passive one passes. A fault that both have moves nothing.
 """
 
 from __future__ import annotations
@@ -46,27 +46,32 @@ def faults(mine: Rows, theirs: Rows) -> dict[str, Mapping[str, Any]]:
             if name in mine and row["served"]["state"] == "bad"}  # fmt: skip
 
 
-def why_stay(check: GuestCheck, found: Rows, theirs: Rows) -> str:
-    """Return why a failover would not fix a fault; empty if it may.
+def why_stay(check: GuestCheck, found: Rows, mine: Rows, theirs: Rows) -> str:
+    """Return why there is no failover for a fault; empty if there is one.
 
     :param found: all :func:`faults`.
     """
     there = theirs.get(check.name)
-    if not check.moves_role:
-        return "this check only raises an alarm"
+    if check.moves_role is False:
+        return Sentence("this check only raises an alarm")
     if there is None:
-        return "the other gateway is not ready, or does not have this check"
-    if check.runs_on == "both" and there["standby"]["state"] != "good":
-        return "the other gateway does not pass this check either"
-    if check.runs_on == "active" and found[check.name]["upstream"]:
-        return "the cause lies upstream of both gateways"
+        return Sentence("the other gateway is not ready, or does not have this check")
+    if check.has_self_test and there["standby"]["state"] != "good":
+        return Sentence("the other gateway does not pass this check either")
+    if mine[check.name]["standby"]["state"] != "bad":
+        if found[check.name]["upstream"]:
+            return Sentence("the cause is upstream of both gateways")
+        if not check.moves_role and check.has_self_test:
+            return Sentence("both gateways pass this check's self-test, so the other gateway may have the same fault")
+        if not check.moves_role:
+            return Sentence("the passive gateway cannot run this check, so it may have the same fault")
     if there["failed"]:
-        return "the other gateway failed this check too when it was active. Fail over by hand once that is repaired"
+        return Sentence("the other gateway also failed this check when it was active")
     for name, row in theirs.items():
         if name not in found and row["standby"]["state"] == "bad":
-            return f"the other gateway fails the check {name}"
+            return Sentence("the other gateway fails the check %(name)s", name=name)
         if name not in found and row["failed"]:
-            return f"the other gateway failed the check {name} when it was active"
+            return Sentence("the other gateway failed the check %(name)s when it was active", name=name)
     return ""
 
 
@@ -104,7 +109,7 @@ class GuestMonitor:
         found = faults(mine, self._theirs)
         self._remember(mine, found, now)
         self._worth_since = {name: self._worth_since.get(name, now) for name in found
-                             if not why_stay(self._checks[name], found, self._theirs)}  # fmt: skip
+                             if not why_stay(self._checks[name], found, mine, self._theirs)}  # fmt: skip
         self._moving = {name for name, since in self._worth_since.items() if now - since >= self._round_s(name)}
         self._reported |= self._moving
         for name in self._reported:
@@ -124,24 +129,34 @@ class GuestMonitor:
                 for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
 
     def alarms(self) -> Iterator[Alarm]:
-        theirs = self._theirs
-        found = faults(self._rows(active=True), theirs)
+        mine, theirs = self._rows(active=True), self._theirs
+        found = faults(mine, theirs)
         for name, fault in found.items():
             check = self._checks[name]
-            why = why_stay(check, found, theirs)
-            then = f"There is no fail-over: {why}." if why else "A fail-over is tried if this lasts."
+            if why := why_stay(check, found, mine, theirs):
+                remedy = Sentence("%(remedy)s There is no automatic failover: %(why)s. You can fail over manually.",
+                                  remedy=_LOOK_AT[check.kind], why=why)
+            else:
+                remedy = Sentence("%(remedy)s A failover follows if the fault persists.", remedy=_LOOK_AT[check.kind])
             yield Alarm(f"guests_{name}", "critical",
                         Sentence("Guests are not served (%(name)s): %(problem)s", name=name, problem=fault["problem"]),
-                        f"{_LOOK_AT[check.kind]} {then}")  # fmt: skip
-        for name, row in self._rows(active=False).items():
-            if row["standby"]["state"] == "bad":
-                text = Sentence("This gateway could not serve guests after a fail-over (%(name)s): %(problem)s",
-                                name=name, problem=row["standby"]["problem"])
-                yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
+                        remedy)  # fmt: skip
+        for row in (row for row in self._shown() if row["standby"]["state"] == "bad"):
+            name, problem = row["name"], row["standby"]["problem"]
+            if not row["active"]:
+                text = Sentence("This gateway could not serve guests after a failover (%(name)s): %(problem)s",
+                                name=name, problem=problem)
+            elif name not in found and row["served"]["state"] == "good":
+                text = Sentence("Guests are still served, but a self-test fails (%(name)s): %(problem)s",
+                                name=name, problem=problem)
+            else:
+                continue
+            yield Alarm(f"standby_{name}", "warning", text, _LOOK_AT[self._checks[name].kind])
 
     def _round_s(self, name: str) -> float:
         """Return the time in which both gateways probe again. One sees a common fault, or its end, first."""
-        return self._checks[name].every_s + 2 * self._checks[name].limit_s + LAG_S
+        check = self._checks[name]
+        return check.every_s + (3 if check.command and check.runs_on == "both" else 2) * check.limit_s + LAG_S
 
     def _rows(self, active: bool) -> Rows:
         return {row["name"]: row for row in self._shown() if row["active"] is active}

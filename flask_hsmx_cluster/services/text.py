@@ -180,7 +180,7 @@ def _guests(report: dict[str, Any]) -> Iterator[Row]:
         elif served["state"] == "bad":
             yield Row("bad", name, _("guests are not served: %(why)s", why=served["problem"]))
         elif standby["state"] == "bad":
-            yield Row("bad", name, _("this gateway could not serve guests: %(why)s", why=standby["problem"]))
+            yield Row("bad", name, _("the self-test fails: %(why)s", why=standby["problem"]))
         elif problem := served["problem"] or standby["problem"]:
             yield Row("plain", name, _("is being repeated: %(why)s", why=problem))
         elif served["state"] == "good":

@@ -1,14 +1,16 @@
-"""All that the cluster is told of the portal: what runs where, and what a guest would ask."""
+"""The portal's cluster configuration: its services and guest checks."""
 
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any
 
 from . import refresh
 from .site import Site
 
 _DNSMASQ = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--log-facility=-"]
+_FORWARDS = ["/bin/grep", "-qx", "1", "/proc/sys/net/ipv4/ip_forward"]
 
 
 def configuration(site: Site) -> dict[str, Any]:
@@ -18,6 +20,7 @@ def configuration(site: Site) -> dict[str, Any]:
         *_DNSMASQ, "--port=0", "--no-ping", "--quiet-dhcp", "--dhcp-authoritative", f"--dhcp-range={site.pool},12h",
         f"--dhcp-leasefile={site.leases}", f"--dhcp-option=option:router,{site.address}",
         f"--dhcp-option=option:dns-server,{site.address}",
+        f"--conf-dir={Path(site.socket).parent},*.dhcp",  # further options of this gateway
     ]  # fmt: skip
     each = {"port": site.port, "every_s": 2}
     return {
@@ -30,9 +33,9 @@ def configuration(site: Site) -> dict[str, Any]:
         ],
         "HSMX_CLUSTER_GUEST_CHECKS": [
             {"kind": "portal", "ask": "/welcome", "runs_on": "both", **each},
-            {"kind": "dhcp", **each},
-            # The passive gateway has no way out, so its DNS server could not answer.
-            {"kind": "dns", "ask": site.probe_name, **each},
-            {"kind": "uplink", "ask": site.probe_host, **each},
+            # The passive gateway runs no DHCP and has no uplink. A command shows whether it would do better.
+            {"kind": "dhcp", "command": [*dhcp, "--test"], **each},
+            {"kind": "dns", "ask": site.probe_name, "command": [*dns, "--test"], **each},
+            {"kind": "uplink", "ask": site.probe_host, "command": _FORWARDS, **each},
         ],
     }  # fmt: skip

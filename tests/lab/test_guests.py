@@ -70,6 +70,21 @@ def dropping(gateway: Gateway, what: str) -> Iterator[None]:
         gateway.namespace.run("nft", "delete table inet fault")
 
 
+@contextlib.contextmanager
+def broken_dhcp(*gateways: Gateway) -> Iterator[None]:
+    """Give the DHCP servers a bad option, and end the one that runs."""
+    for gateway in gateways:
+        (gateway.state / "broken.dhcp").write_text("no-such-option\n")
+        for pid, command in gateway.namespace.processes().items():
+            if "--dhcp-range" in command and "--test" not in command:
+                os.kill(pid, signal.SIGKILL)
+    try:
+        yield
+    finally:
+        for gateway in gateways:
+            (gateway.state / "broken.dhcp").unlink()
+
+
 def test_a_login_of_the_last_moment_holds(lab: Lab, machines: Machines) -> None:
     assert not wrong(move(machines, "request", 101))
 
@@ -131,9 +146,8 @@ def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
 def test_a_firewall_that_only_guests_meet_is_found_by_the_passive_gateway(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(active, 'iifname "lan0" udp dport 53'):
-        wait_for_roles(lab, lab.other(active))
-    assert "the check DNS on lan0 fails" in str(active.call("events"))
-    by_hand(lab)
+        wait_for_alarm(active, "DNS on lan0", "both gateways pass", "fail over manually")
+        stays(active)
 
 
 def test_a_portal_that_hangs_hands_over(lab: Lab) -> None:
@@ -141,16 +155,25 @@ def test_a_portal_that_hangs_hands_over(lab: Lab) -> None:
     assert active.web is not None
     os.killpg(active.web.pid, signal.SIGSTOP)
     try:
-        wait_for_alarm(active, "could not serve guests after a fail-over")
+        wait_for_alarm(active, "could not serve guests after a failover")
     finally:
         os.killpg(active.web.pid, signal.SIGCONT)
     by_hand(lab)
 
 
-def test_dhcp_that_fails_on_both_is_tried_once(lab: Lab, machines: Machines) -> None:
-    second = lab.other(wait_for_roles(lab))
-    with dropping(lab.a, "udp dport 67"), dropping(lab.b, "udp dport 67"):
-        wait_for_alarm(second, "offers no address", "failed this check too")
-        stays(second)
-        assert [one["moves"] for one in second.call("status")["node"]["health"]] == [False]
+def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    with broken_dhcp(active):
+        wait_for_roles(lab, lab.other(active))
+        wait_for_alarm(active, "could not serve guests after a failover", "bad option")
+    assert "the check DHCP on lan0 fails" in str(active.call("events"))
+    by_hand(lab)
+
+
+def test_dhcp_that_is_broken_on_both_moves_nothing(lab: Lab, machines: Machines) -> None:
+    active = wait_for_roles(lab)
+    with broken_dhcp(lab.a, lab.b):
+        wait_for_alarm(active, "offers no address", "does not pass this check either", "fail over manually")
+        stays(active)
+        assert [one["moves"] for one in active.call("status")["node"]["health"]] == [False]
     assert machines.guest is not None and not machines.guest.logins_lost and machines.guest.accounted_once()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,6 +19,7 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 CHECKS = (
     GuestCheck("portal", "lan0", name="portal", runs_on="both"), GuestCheck("dhcp", "lan0", name="dhcp"),
     GuestCheck("uplink", "lan0", "192.0.2.1:443", name="uplink"),
+    GuestCheck("dns", "lan0", "a.example", name="dns", command=("/usr/sbin/dnsmasq", "--test")),
 )  # fmt: skip
 
 
@@ -25,7 +28,7 @@ class Gateway:
 
     def __init__(self, pair: Pair) -> None:
         self.pair, self.heartbeat = pair, self
-        self.config = SimpleNamespace(services=ServicesConfig(guest_checks=CHECKS).to_json())
+        self.config = SimpleNamespace(services=ServicesConfig(guest_checks=pair.checks).to_json())
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # to those who come through the wire
         self.watch = guest_monitor.GuestMonitor(self, self, self.rows)  # type: ignore[arg-type]
@@ -38,7 +41,7 @@ class Gateway:
         active = self.pair.active
         missed = active.broken | (set() if self is active else active.closed)
         return [{"name": one.name, "active": self is active, "served": finding(one.name, missed),
-                 "standby": finding(one.name, self.broken & {"portal"})} for one in CHECKS]  # fmt: skip
+                 "standby": finding(one.name, self.broken & {"portal", "dns"})} for one in CHECKS]  # fmt: skip
 
     def handle(self, _verb: str, handler: Any) -> None:
         self.answer = handler
@@ -55,7 +58,8 @@ class Gateway:
 
 
 class Pair:
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, moves_role: bool | None = None) -> None:
+        self.checks = tuple(replace(check, moves_role=moves_role) for check in CHECKS)
         self.now, self.moves = 0.0, 0
         monkeypatch.setattr(guest_monitor, "boot_time_s", lambda: self.now)
         self.active, self.passive = Gateway(self), Gateway(self)
@@ -73,16 +77,72 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return Pair(monkeypatch)
 
 
+@pytest.fixture
+def trying(monkeypatch: pytest.MonkeyPatch) -> Pair:
+    return Pair(monkeypatch, moves_role=True)
+
+
+@pytest.mark.parametrize(("here", "there", "moves", "said"), [
+    ("portal", "", 1, ""), ("dns", "", 1, ""), ("", "portal", 0, ""), ("", "dns", 0, ""),
+    ("portal", "portal", 0, "either"), ("dns", "dns", 0, "either"), ("uplink", "uplink", 0, "upstream"),
+    ("dhcp", "dhcp", 0, "cannot run this check"), ("dhcp", "", 0, "cannot run this check"),
+    ("dns", "portal", 0, "fails the check portal"), ("portal", "dns", 0, "fails the check dns"),
+])  # fmt: skip
+def test_the_role_moves_only_on_evidence(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
+    pair.active.broken, pair.passive.broken = set(here.split()), set(there.split())
+    assert pair.moves_after(2000) == moves
+    assert [
+        (one.severity, said in one.remedy, "fail over manually" in one.remedy) for one in pair.active.watch.alarms()
+    ] == [("critical", True, True)] * bool(said)
+
+
+@pytest.mark.parametrize("check", ["portal", "dns"])
+def test_a_common_fault_that_no_self_test_finds_moves_nothing(pair: Pair, check: str) -> None:
+    pair.active.closed = pair.passive.closed = {check}
+    assert pair.moves_after(2000) == 0
+    assert ["both gateways pass" in one.remedy for one in pair.active.watch.alarms()] == [True]
+
+
+def test_a_check_may_only_raise_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = Pair(monkeypatch, moves_role=False)
+    pair.active.broken = {"dns"}
+    assert pair.moves_after(100) == 0 and "only raises an alarm" in next(pair.active.watch.alarms()).remedy
+
+
+@pytest.mark.parametrize("step", ["after_active", "after_passive"])
+def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def wait_for(state: str) -> str:
+        deadline = time.monotonic() + 60
+        while (found := checks.status()["checks"][0]["standby"])["state"] != state:
+            assert time.monotonic() < deadline, found
+            time.sleep(0.02)
+        return str(found["problem"])
+
+    monkeypatch.setattr(guest_checks, "GRACE_S", 0.0)
+    monkeypatch.setattr(guest_checks, "dhcp", lambda *_: None)
+    monkeypatch.setattr(guest_checks, "own_address_beside", lambda *_: "")
+    check = {"kind": "dhcp", "port": "lo", "every_s": 0.1, "limit_s": 60, "command": ["/bin/cat", f"{tmp_path}/conf"]}
+    checks = guest_checks.GuestChecks()
+    checks.configure({"checks": [{"check": check, "address": "127.0.0.1", "device": "lo"}]})
+    try:
+        getattr(checks, step)()
+        assert "/bin/cat failed" in wait_for("bad")
+        (tmp_path / "conf").touch()
+        assert wait_for("good") == ""
+    finally:
+        checks.configure({})
+
+
 @pytest.mark.parametrize(("here", "there", "moves", "said"), [
     ("portal", "", 1, ""), ("dhcp", "", 1, ""), ("", "portal", 0, ""),
-    ("portal", "portal", 0, "either"), ("uplink", "uplink", 0, "upstream"), ("dhcp", "dhcp", 1, "too"),
+    ("portal", "portal", 0, "either"), ("uplink", "uplink", 0, "upstream"), ("dhcp", "dhcp", 1, "also failed"),
     ("dhcp", "portal", 0, "fails the check portal"), ("dhcp portal", "portal", 1, "either"),
     ("portal", "dhcp", 1, "fails the check portal"),
 ])  # fmt: skip
-def test_the_role_moves_only_where_that_may_help(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
-    pair.active.broken, pair.passive.broken = set(here.split()), set(there.split())
-    assert pair.moves_after(2000) == moves
-    assert [said in one.remedy for one in pair.active.watch.alarms()] == [True] * bool(said)
+def test_one_failover_is_tried_if_the_check_says_so(trying: Pair, here: str, there: str, moves: int, said: str) -> None:
+    trying.active.broken, trying.passive.broken = set(here.split()), set(there.split())
+    assert trying.moves_after(2000) == moves
+    assert [said in one.remedy for one in trying.active.watch.alarms()] == [True] * bool(said)
 
 
 def test_a_common_fault_may_come_and_go_on_one_gateway_first(pair: Pair) -> None:
@@ -96,23 +156,23 @@ def test_what_the_passive_gateway_missed_while_the_agent_restarted_is_no_alarm(p
     assert pair.moves_after(9) == 0 and not list(pair.active.watch.alarms())
 
 
-def test_two_different_faults_are_not_traded_to_and_fro(pair: Pair) -> None:
-    pair.active.closed, pair.passive.broken = {"portal"}, {"dhcp"}
-    assert pair.moves_after(2000) == 1
+def test_two_different_faults_are_not_traded_to_and_fro(trying: Pair) -> None:
+    trying.active.closed, trying.passive.broken = {"portal"}, {"dhcp"}
+    assert trying.moves_after(2000) == 1
 
 
-def test_what_only_the_passive_gateway_sees_counts(pair: Pair) -> None:
-    pair.active.closed = pair.passive.closed = {"portal"}
-    assert pair.moves_after(2000) == 1
+def test_what_only_the_passive_gateway_sees_counts(trying: Pair) -> None:
+    trying.active.closed = trying.passive.closed = {"portal"}
+    assert trying.moves_after(2000) == 1
 
 
-@pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5)])
-def test_a_gateway_gets_another_try(pair: Pair, check: str, after_s: int) -> None:
+@pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5), ("dns", 5)])
+def test_a_gateway_gets_another_try(trying: Pair, check: str, after_s: int) -> None:
     for moves in (1, 2):
-        pair.active.broken = {check}
-        assert pair.moves_after(60) == moves
-        pair.passive.broken = set()
-        pair.moves_after(after_s)
+        trying.active.broken = {check}
+        assert trying.moves_after(60) == moves
+        trying.passive.broken = set()
+        trying.moves_after(after_s)
 
 
 def test_an_older_partner_is_no_alarm_and_is_not_given_the_role(pair: Pair) -> None:
@@ -140,6 +200,7 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
 @pytest.mark.parametrize(("told", "words"), [
     ({}, "kind is missing"), ({"kind": ["dns"]}, "kind must not"), ({"kind": "dhcp", "port": 67}, "network port"),
     ({"kind": "dhcp", "runs_on": "both"}, "runs_on"), ({"kind": "dhcp", "ipv6": True}, "DHCPv6"),
+    ({"kind": "dhcp", "command": "dnsmasq --test"}, "command"), ({"kind": "dhcp", "moves_role": 1}, "moves_role"),
     *(({"kind": "portal", "ask": ask}, "ask") for ask in ("http://a/", "/a b", ":0/", "/\r\n", None)),
     *(({"kind": "dns", "ask": ask}, "ask") for ask in ("", "a..b", "ü.example", "a" * 64)),
     *(({"kind": "uplink", "ask": ask}, "ask") for ask in (" ", "a.example:80", "192.0.2.1", "[2001:db8::1]:80")),
