@@ -1,8 +1,8 @@
 """Guest checks: each gateway probes portal, DHCP, DNS and uplink as a guest would.
 
 ``served`` is what the shared address gives: the active gateway asks itself, the passive one asks through the guests'
-network. ``standby`` is the self-test, which both roles run alike: the check's command, and a request to the gateway's own
-server if that runs on both.
+network. ``standby`` is the self-test, which both roles run alike: the check's command, and a request to the gateway's
+own server if that runs on both.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Turns the results of guest checks into alarms, and into a failover if the peer would do better.
 
-A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only if the
-active gateway fails a self-test that the passive one passes. A fault that both have moves nothing.
+A passive gateway runs no DHCP, so it would always look healthier. Hence a failing check counts as ill health only if
+the active gateway fails a self-test that the passive one passes. A fault that both have moves nothing.
 """
 
 from __future__ import annotations
