@@ -2,7 +2,7 @@
 
 One request and one answer per connection, each a line of JSON of at most :data:`MAX_LINE` bytes::
 
-    {"verb": "failover", "arguments": {}}
+    {"verb": "failover", "arguments": {}, "user": "anna"}
     {"ok": true, "result": {...}}      or      {"ok": false, "error": {"code", "message", "remedy", ...}}
 
 The agent validates every request; the client does not.
@@ -17,6 +17,7 @@ import socket
 from pathlib import Path
 from typing import Any
 
+from . import user
 from .errors import (
     AgentUnavailable,
     ChecksFailed,
@@ -66,7 +67,8 @@ class ControlClient:
         :raises ClusterError: the agent answered with an error.
         """
         timeout_s = VERBS[verb].timeout_s
-        request = json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n"
+        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}  # older agents ignore it
+        request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
                 connection.settimeout(timeout_s)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,11 +11,11 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlsplit
 
-from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
+from flask import Blueprint, Flask, Response, appcontext_pushed, current_app, has_request_context
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
-from . import signals
+from . import signals, user
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import ControlClient
 from .entry_point import command_for
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
 Action = Literal["view", "administer"]
 #: The host's decision whether the present user may. Only ``True`` lets somebody in.
 Permission = Callable[[Action], bool]
+#: Returns the name of the present request's user; None or empty if there is none.
+UserName = Callable[[], str | None]
 
 log = logging.getLogger(__name__)
 _EXTENSION = "hsmx_cluster"
@@ -65,6 +68,18 @@ class _State:
     hooks: Sequence[Registered]
     blueprint: Blueprint
     firewall_rules: Sequence[FirewallRules]
+    user: UserName
+
+    def user_name(self) -> str:
+        """Return the name of the present user, of a request or of the command line; empty if it is unknown."""
+        if not has_request_context():
+            return user.current()
+        try:
+            name = self.user()
+            return "" if name is None else user.cleaned(str(name))
+        except Exception:  # a failover must not depend on it
+            log.exception("The host's user callable has failed")
+            return ""
 
     def allows(self, action: Action) -> bool:
         """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
@@ -99,7 +114,8 @@ class _State:
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call the agent, then send the verb's signal."""
-        result = self.client.call(verb, **arguments)
+        with user.acting(self.user_name() if VERBS[verb].changes else ""):
+            result = self.client.call(verb, **arguments)
         if VERBS[verb].signal:
             signal_name, *names = VERBS[verb].signal
             signal = getattr(signals, signal_name)
@@ -144,6 +160,8 @@ class HSMXCluster:
     :param register_blueprint: False if the host registers :attr:`blueprint` itself, under its own prefix.
     :param metadata: SQLAlchemy's description of the host's tables; that of a Flask-SQLAlchemy ``db`` is found.
     :param scope: by ``table`` or ``schema.table`` what is shared, for tables whose ``info`` cannot say it.
+    :param user: returns the name of the present request's user, which events and revisions record. Without it,
+        Flask-Login's current user is asked if the app has one.
     """
 
     def __init__(
@@ -157,11 +175,13 @@ class HSMXCluster:
         register_blueprint: bool = True,
         metadata: MetaData | None = None,
         scope: Mapping[str, Declaration] | None = None,
+        user: UserName | None = None,
     ) -> None:
         from .web.blueprint import create_blueprint
 
         self._db = db
         self._permission = permission
+        self._user = user
         self._allow_unprotected = allow_unprotected
         self._firmware_version = firmware_version
         self._register_blueprint = register_blueprint
@@ -175,9 +195,10 @@ class HSMXCluster:
             self.init_app(app)
 
     def init_app(
-        self, app: Flask, db: Any = None, *, permission: Permission | None = None, metadata: MetaData | None = None
+        self, app: Flask, db: Any = None, *, permission: Permission | None = None, metadata: MetaData | None = None,
+        user: UserName | None = None,
     ) -> None:
-        """Set up an app. ``db``, ``permission`` and ``metadata`` override those given to the constructor.
+        """Set up an app. ``db``, ``permission``, ``metadata`` and ``user`` override those given to the constructor.
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
@@ -193,6 +214,9 @@ class HSMXCluster:
             )
         if permission is not None and not callable(permission):
             raise ConfigError("permission must be a callable.", "It is called with 'view' or 'administer'.")
+        user = user or self._user or _flask_login_user
+        if not callable(user):
+            raise ConfigError("user must be a callable.", "It returns the name of the present user, or None.")
         config = Config.load(
             app.config, firmware_version=self._firmware_version, register_blueprint=self._register_blueprint
         )
@@ -200,7 +224,7 @@ class HSMXCluster:
         app.extensions[_EXTENSION] = _State(
             config, ControlClient(config.control_socket), permission, database,
             _checked_metadata(self._metadata if metadata is None else metadata), self._declarations,
-            self._hooks, self.blueprint, self._firewall_rules,
+            self._hooks, self.blueprint, self._firewall_rules, user,
         )
         app.cli.add_command(command_for(app))
         if self._register_blueprint:
@@ -368,6 +392,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         database_url=found.database_url(),
         node_name=config.node_name,
         log_level=config.log_level,
+        language=config.language,
         scope=_scope(found),
         synchronous=config.synchronous,
         conntrack=config.conntrack,
@@ -422,6 +447,18 @@ def _path_of(view: str) -> str:
         "The blueprint is not registered, so that the other gateway could not reach this one.",
         "Register it: app.register_blueprint(cluster.blueprint, url_prefix=...).",
     )
+
+
+def _flask_login_user() -> str | None:
+    """Return the name of Flask-Login's current user. ``get_id()`` is not asked: it may be a session's secret."""
+    flask_login = sys.modules.get("flask_login")
+    if flask_login is None or not hasattr(current_app, "login_manager"):
+        return None
+    present = flask_login.current_user
+    if not getattr(present, "is_authenticated", False):
+        return None
+    names = (getattr(present, attribute, None) for attribute in ("username", "name", "email", "id"))
+    return next((str(name) for name in names if name), None)
 
 
 def _checked_database(db: Any) -> Any:

@@ -6,7 +6,7 @@ revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revis
 
 from __future__ import annotations
 
-from sqlalchemy import CheckConstraint, Column, ForeignKey, Integer, LargeBinary, MetaData, String, Table
+from sqlalchemy import Boolean, CheckConstraint, Column, ForeignKey, Integer, LargeBinary, MetaData, String, Table
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
@@ -439,10 +439,27 @@ class EventEvidence(Base):
     text: Mapped[str] = mapped_column(String(500))
 
 
-#: The keys and values of events' sentences, as JSON. The table is optional and made at its first use, outside of the
-#: schema's version: an older agent still opens the store, and an agent on a full disk still starts.
+# The following tables are optional and made at their first use, outside of the schema's version: an older agent still
+# opens the store, and an agent on a full disk still starts.
+
+#: The keys and values of events' sentences, as JSON.
 EVENT_SENTENCES = Table(
     "event_sentences", MetaData(),
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("sentences", String, nullable=False),
 )  # fmt: skip
+#: The user who caused an event.
+EVENT_USERS = Table(
+    "event_users", MetaData(),
+    Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
+    Column("user", String, nullable=False),
+)  # fmt: skip
+#: Who made a revision. It is not signed: an older gateway must arrive at the same digest.
+REVISION_ORIGINS = Table(
+    "revision_origins", MetaData(),
+    Column("revision", String, ForeignKey(SettingsRevision.__table__.c.digest, ondelete="CASCADE"), primary_key=True),
+    Column("user", String, nullable=False),
+    Column("automatic", Boolean, nullable=False),
+)  # fmt: skip
+#: The latest revision that was saved on trial, as JSON; at most one row.
+SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))

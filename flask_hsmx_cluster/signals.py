@@ -87,11 +87,14 @@ BY_KIND = {
     "verified": verified,
     "verify_differs": verify_differs,
 }
+#: A receiver may name exactly these, so further keys of an event are not sent.
+_EVENT_KEYWORDS = ("kind", "severity", "text", "evidence", "at", "node", "id")
 
 
 def send_event(sender: Any, event: Mapping[str, Any]) -> None:
     """Send the signals of one event."""
-    event_recorded.send(sender, **event)
+    keywords = {name: event[name] for name in _EVENT_KEYWORDS if name in event}
+    event_recorded.send(sender, **keywords)
     own = BY_KIND.get(event["kind"])
     if own is not None:
-        own.send(sender, **event)
+        own.send(sender, **keywords)

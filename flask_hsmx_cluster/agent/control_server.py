@@ -20,6 +20,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
+from .. import user
 from ..control import read_json
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..heartbeat.selector import LoopEnded
@@ -164,10 +165,11 @@ class ControlServer:
             if uid not in self._allowed:
                 raise NotAllowed(Sentence("User id %(uid)s may not use the control socket.", uid=uid),
                                  "Name it in HSMX_CLUSTER_ALLOWED_UIDS.")
-            verb, arguments = _parse(_read_line(connection, self._slow[uid]))
+            verb, arguments, name = _parse(_read_line(connection, self._slow[uid]))
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
                 raise RequestRefused("Too many requests.", "Wait a second.")
-            return {"ok": True, "result": self._carry_out(verb, arguments)}
+            with user.acting(name):
+                return {"ok": True, "result": self._carry_out(verb, arguments)}
         except LoopEnded:
             raise
         except ClusterError as error:
@@ -227,8 +229,8 @@ class _Bucket:
             return True
 
 
-def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
-    """Return the validated verb and arguments of a request.
+def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
+    """Return the validated verb and arguments of a request, and the user that it names.
 
     :raises RequestRefused: it is malformed, or its arguments do not fit the verb.
     """
@@ -249,7 +251,7 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any]]:
                 raise RequestRefused(Sentence("%(verb)s needs the argument %(name)s.", verb=verb, name=name))
         elif not argument.fits(arguments[name]):
             raise RequestRefused(Sentence("The argument %(name)s of %(verb)s is not acceptable.", name=name, verb=verb))
-    return verb, arguments
+    return verb, arguments, data.get("user")
 
 
 def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:

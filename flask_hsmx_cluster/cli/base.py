@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import getpass
 import json
+import os
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -14,7 +16,7 @@ import click
 from flask import Flask
 from flask.cli import AppGroup, ScriptInfo
 
-from .. import entry_point
+from .. import entry_point, user
 from ..errors import ChecksFailed, ClusterError, ConfigError, Finding, RequestRefused
 from ..extension import state
 from ..logs import to_journal
@@ -63,10 +65,19 @@ class _Cluster(AppGroup):
         info = ctx.ensure_object(ScriptInfo)
         info.load_app = partial(_load, info.load_app)  # type: ignore[method-assign]
         try:
-            return super().invoke(ctx)
+            with user.acting(login_name()):
+                return super().invoke(ctx)
         except ClusterError as error:
             complain(error)
             ctx.exit(1)
+
+
+def login_name() -> str:
+    """Return the name of the person at the command line, also behind ``sudo``."""
+    try:
+        return os.environ.get("SUDO_USER") or getpass.getuser()
+    except (KeyError, OSError):  # a user id without a name, as in a container
+        return f"uid {os.getuid()}"
 
 
 cluster = _Cluster(entry_point.NAME, help=entry_point.HELP)

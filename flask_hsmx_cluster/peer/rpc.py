@@ -20,6 +20,7 @@ import struct
 import threading
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
@@ -29,6 +30,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from .. import user
 from ..agent.cluster import Cluster
 from ..agent.store.store import PeerFacts
 from ..control import MAX_MESSAGE, read_json, result_from_dict
@@ -46,6 +48,8 @@ from .http_client import PeerRoute
 VERSION = 1
 #: Requests remembered per incarnation; when they are full, a new incarnation begins.
 MAX_REMEMBERED = 4096
+#: How long a requested failover waits until the other gateway has the name of the user, s.
+ANNOUNCE_TIMEOUT_S = 0.5
 NO_INCARNATION = bytes(16)
 _HEADER = struct.Struct("!4sBBB16s16s16s16s")
 _MAGIC = b"HSMs"
@@ -270,6 +274,7 @@ class PeerRPC:
         self._answered: deque[tuple[bytes, str, bytes]] = deque(maxlen=ANSWERS_KEPT)  # request, from where, answer
         #: Refused sealed messages by reason.
         self.refused: Counter[SealProblem] = Counter()
+        self.handle("expect", self._on_expect)
 
     def handle(self, verb: str, handler: Handler, strangers: bool = False) -> None:
         """Register the handler of a verb.
@@ -323,7 +328,8 @@ class PeerRPC:
         :raises ClusterError: the peer's error.
         """
         target = target or self.peer()
-        payload = json.dumps(self._envelope({"verb": verb, "arguments": arguments})).encode()
+        named = {"user": user.current()} if user.current() else {}
+        payload = json.dumps(self._envelope({"verb": verb, "arguments": arguments, **named})).encode()
         answer = self._ask_sealed(target, payload, timeout_s, repeatable)
         try:
             data = read_json(answer)
@@ -331,6 +337,12 @@ class PeerRPC:
             return result_from_dict(data)
         except (ValueError, AttributeError):
             raise PeerUnavailable("The other gateway's answer cannot be read.", "Are both up to date?") from None
+
+    def announce(self, action: str) -> None:
+        """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
+        if user.current():
+            with suppress(ClusterError):  # the failover matters more than the name
+                self.ask("expect", ANNOUNCE_TIMEOUT_S, action=action)
 
     def _ask_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         key, own_id, path = target.keys[0], self._cluster.node_id, self._cluster.config.peer_path
@@ -410,12 +422,17 @@ class PeerRPC:
                 )
             else:
                 self._note(request.sender, data)
-            return {"ok": True, "result": handler(request.sender, arguments)}
+            with user.acting(data.get("user")):
+                return {"ok": True, "result": handler(request.sender, arguments)}
         except ClusterError as error:
             return _refused(error)
         except Exception:
             log.exception("Request %s of the other gateway failed", verb)
             return _refused(RequestRefused("The other gateway failed to carry out the request.", "See its log."))
+
+    def _on_expect(self, _sender: str, arguments: Json) -> Json:
+        self._cluster.store.attribution.expect(str(arguments.get("action")))
+        return {}
 
     def _is_member(self, node_id: str) -> bool:
         heads = self._cluster.heads()

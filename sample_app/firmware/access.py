@@ -41,6 +41,12 @@ def permits(action: str) -> bool:
     return user is not None and (user.administers or action == "view")
 
 
+def user_name() -> str | None:
+    """Return the name of the present user. The extension records it with events and revisions."""
+    user = current_user()
+    return user.name if user else None
+
+
 def local_target(target: str) -> str:
     """Return the path to go to after login; anything but a path on this gateway becomes the dashboard."""
     parts = urlsplit(target)

@@ -20,7 +20,7 @@ from flask_hsmx_cluster import HSMXCluster
 
 from . import config as configuration
 from . import firewall, services
-from .access import current_user, permits
+from .access import current_user, permits, user_name
 from .demo_data import HOTEL, demo_rows
 from .models import Base, FirewallRule, Language, db
 from .navigation import NAVIGATION
@@ -53,7 +53,7 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
     if app.config["FIRMWARE_SERVICES"]:
         app.config.setdefault("HSMX_CLUSTER_SERVICES", services.SERVICES)
         app.config.setdefault("HSMX_CLUSTER_HOOKS", services.HOOKS)
-    cluster = HSMXCluster(permission=permits)
+    cluster = HSMXCluster(permission=permits, user=user_name)
     cluster.init_app(app, db)
     cluster.firewall_rules(lambda: firewall.as_stated(db.session.scalars(_RULES)))
     app.extensions["firmware_cluster"] = cluster

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import fields
 from itertools import product
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from sqlalchemy import delete, insert, inspect, select
+from sqlalchemy import Table, delete, insert, inspect, select
 from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
@@ -19,6 +19,7 @@ from ...sentence import keys_in, restored
 from ...settings.model import Settings
 from ...settings.revisions import Revision
 from ...settings.values import Json, read, write
+from ...user import cleaned
 from .sqlite import StoreFile, damaged
 
 Row = TypeVar("Row", bound=m.Base)
@@ -136,20 +137,40 @@ class TermStore(GuideStore):
             row.counter = 0
 
 
-def store_sentences(session: Session, event: int, texts: Sequence[str]) -> None:
-    """Store the keys and values of an event's sentences."""
+def insert_optional(session: Session, table: Table, **values: Any) -> None:
+    """Add a row to an optional table, unless it has one with that key."""
+    table.create(session.connection(), checkfirst=True)
+    session.execute(insert(table).prefix_with("OR IGNORE").values(**values))
+
+
+def optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
+    """Return rows of an optional table."""
+    return session.execute(select(table).where(*where)).all() if exists(session, table) else ()
+
+
+def exists(session: Session, table: Table) -> bool:
+    """Return whether an optional table was made."""
+    return inspect(session.connection()).has_table(table.name)
+
+
+def store_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
+    """Store the keys and values of an event's sentences, and its user."""
     if keys := keys_in(texts):
-        m.EVENT_SENTENCES.create(session.connection(), checkfirst=True)
-        session.execute(insert(m.EVENT_SENTENCES).values(event=event, sentences=json.dumps(keys)))
+        insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
+    if user:
+        insert_optional(session, m.EVENT_USERS, event=event, user=user)
 
 
 def events_from(session: Session, rows: Sequence[m.Event]) -> list[Json]:
     """Return events, given newest first, as the verb ``events`` shows them."""
     events = {row.id: {"id": row.id, "at": row.at, "kind": row.kind, "severity": row.severity, "text": row.text,
-                       "evidence": [item.text for item in row.evidence], "node": row.node} for row in rows}  # fmt: skip
-    table = m.EVENT_SENTENCES
-    if rows and inspect(session.connection()).has_table(table.name):
-        for event, keys in session.execute(select(table).where(table.c.event.between(rows[-1].id, rows[0].id))):
-            with suppress(KeyError, TypeError, ValueError):  # the English text is enough
-                events[event] = restored(events[event], json.loads(keys))
+                       "evidence": [item.text for item in row.evidence], "node": row.node, "user": ""}
+              for row in rows}  # fmt: skip
+    span = min(events, default=0), max(events, default=0)
+    for event, keys in optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
+        with suppress(KeyError, TypeError, ValueError):  # the English text is enough
+            events[event] = restored(events[event], json.loads(keys))
+    for event, name in optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
+        if event in events:
+            events[event]["user"] = cleaned(name)
     return list(events.values())

@@ -20,6 +20,7 @@ from sqlalchemy import delete, func, select
 from sqlalchemy.orm import Session
 
 from ... import models as m
+from ... import user
 from ...heartbeat.data_freshness import DataFreshness
 from ...heartbeat.topology import Key
 from ...linux.clock import Moment, machine_boot_id
@@ -29,7 +30,8 @@ from ...settings.revisions import Heads, Revision, RevisionRefused
 from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
-from .records import TermStore, events_from, revision_from_row, revision_row, store_sentences
+from .attribution import Attribution
+from .records import TermStore, events_from, insert_optional, revision_from_row, revision_row, store_details
 from .sqlite import StoreError, damaged
 
 log = logging.getLogger(__name__)
@@ -116,6 +118,7 @@ class NodeStore(TermStore):
         self.node_name = node_name
         self._stored_peer: PeerFacts | None = None
         self._remembered: Json = {}
+        self.attribution = Attribution()
         self.recorded = 0  # events since the start, so that pollers need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
         super().__init__(path)
@@ -294,6 +297,10 @@ class NodeStore(TermStore):
                 if not intact:  # the next read would report a damaged store
                     raise RevisionRefused("malformed", "These settings cannot be stored as they are.")
                 session.add(row)
+                if user.current():
+                    session.flush()
+                    insert_optional(session, m.REVISION_ORIGINS, revision=row.digest, user=user.current(),
+                                    automatic=False)  # fmt: skip
         session.flush()
         session.merge(
             m.RevisionHead(
@@ -503,11 +510,12 @@ class NodeStore(TermStore):
         row.evidence = [
             m.EventEvidence(position=at, text=item[:MAX_TEXT]) for at, item in enumerate(evidence[:MAX_EVIDENCE])
         ]
+        name = self.attribution.user_of(kind, text)
         try:
             with self._session() as session:
                 session.add(row)
                 session.flush()
-                store_sentences(session, row.id, [row.text, *(item.text for item in row.evidence)])
+                store_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
                 session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
             self.recorded += 1
         except StoreError as error:
