@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Literal
 
-from flask import Response, flash, jsonify, render_template, request
+from flask import Response, flash, get_flashed_messages, jsonify, render_template, request
 from werkzeug.wrappers import Response as BaseResponse
 
 from ..arbiter import text as arbiter_words
@@ -18,9 +18,12 @@ from ..text import status as words
 from ..translate import gettext as _
 from . import forms
 from .diagram import describe, diagram
+from .navigation import is_settings_tab, navigation
 
-#: Category of the extension's flashed messages.
+#: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
 FLASH = "hsmx-cluster"
+Severity = Literal["ok", "info", "warn", "bad"]
+_SEVERITIES = {FLASH: "ok", **{f"{FLASH}-{name}": name for name in ("info", "warn", "bad")}}
 Answer = str | BaseResponse | tuple[str, int]
 #: HTTP status by error code.
 HTTP_STATUS = {
@@ -74,7 +77,15 @@ def page(template: str, /, **context: Any) -> str:
         context = {**status_context(context["status"]), **context}
     context.setdefault("may", state().allows("administer"))
     context.setdefault("actions", _action_forms())
+    flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
+    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed]
+    context |= {"hsmx_navigation": navigation(context["status"]), "settings_tab": is_settings_tab()}
     return render_template(f"hsmx_cluster/{template}.html", **context)
+
+
+def show_message(text: str, severity: Severity = "ok") -> None:
+    """Show a translated text on the next page. Only ``ok`` gets a green tick."""
+    flash(text, FLASH if severity == "ok" else f"{FLASH}-{severity}")
 
 
 def say_saved(answer: dict[str, Any], paired: bool) -> None:
@@ -83,15 +94,14 @@ def say_saved(answer: dict[str, Any], paired: bool) -> None:
     :param paired: this gateway has a peer.
     """
     if not paired:
-        text = _("Saved as revision %(n)s.", n=answer["revision"])
+        show_message(_("Saved as revision %(n)s.", n=answer["revision"]))
     elif answer["delivered"]:
-        text = _("Saved as revision %(n)s and in force on both gateways.", n=answer["revision"])
+        show_message(_("Saved as revision %(n)s and in force on both gateways.", n=answer["revision"]))
     else:
-        text = _("Saved as revision %(n)s. The other gateway is not reachable: it gets this as soon as it is.",
-                 n=answer["revision"])
-    flash(text, FLASH)
+        show_message(_("Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
+                       "automatically when it is back.", n=answer["revision"]), "warn")
     if answer["unprobed"]:
-        flash(words.unprobed(answer["unprobed"]), FLASH)
+        show_message(words.unprobed(answer["unprobed"]), "warn")
 
 
 def ports() -> list[dict[str, Any]]:
