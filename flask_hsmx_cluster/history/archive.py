@@ -1,0 +1,221 @@
+"""The history file: this gateway's events and samples, and a copy of the other gateway's.
+
+The copy lets every page show both gateways without waiting for the other one, even if it is dead. All times are
+seconds since the epoch on this gateway's clock. Rows are dropped by count, never by age, so a wall clock that jumps
+deletes nothing. No decision depends on this file: a damaged one is deleted and filled again.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import sqlite3
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from ..errors import RequestRefused, cause_of
+from ..models import MAX_EVENTS
+from ..sentence import Sentence, keys_in, restored
+from ..settings.values import Json
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+Table = Literal["event", "sample"]
+
+FILE_NAME = "history.sqlite"
+#: Rows kept for each gateway. The samples last 32 days, at one a minute.
+KEPT: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
+#: Gateways whose rows are kept: both members and the last one that was replaced.
+MAX_GATEWAYS = 3
+#: The measured values of a sample.
+METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
+_SCHEMA = """
+BEGIN;
+CREATE TABLE gateway (number INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE);
+CREATE TABLE event (gateway INTEGER, id INTEGER, at REAL, kind TEXT, severity TEXT, body TEXT, UNIQUE (gateway, id));
+CREATE TABLE sample (gateway INTEGER, id INTEGER, at REAL, role TEXT, peer_role TEXT, off_since REAL, edge INTEGER,
+                     rtt_ms REAL, loss_percent REAL, lag_bytes INTEGER, kept_bytes INTEGER,
+                     PRIMARY KEY (gateway, id)) WITHOUT ROWID;
+PRAGMA user_version = 1;
+COMMIT;
+"""
+_OF_NODE = "gateway = (SELECT number FROM gateway WHERE node = ?)"
+
+
+class Sample(NamedTuple):
+    """A gateway's state at one time.
+
+    :param id: rises with each sample of a gateway.
+    :param peer_role: the other gateway's role as this one heard it.
+    :param off_since: the time of the last record, if the agent has not run between then and this sample.
+    :param edge: a role may have changed since the previous sample. The timeline reads only these samples.
+    """
+
+    id: int
+    at: float
+    role: str
+    peer_role: str
+    off_since: float | None
+    edge: int
+    rtt_ms: float | None = None
+    loss_percent: float | None = None
+    lag_bytes: int | None = None
+    kept_bytes: int | None = None
+
+
+class Head(NamedTuple):
+    """An event without its texts."""
+
+    at: float
+    node: str
+    id: int
+    kind: str
+    severity: str
+
+    @property
+    def link(self) -> str:
+        """The event's name on both gateways."""
+        return f"{self.node[:8]}-{self.id}"
+
+
+class Archive:
+    """Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
+
+    Every method raises :class:`RequestRefused` if the file cannot be used, for example on a full disk.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.changes = 0  #: rises with each write
+        self._lock = threading.Lock()
+
+    def add(self, node: str, events: Sequence[tuple[float, Json]] = (), samples: Sequence[Sample] = ()) -> None:
+        """Store a gateway's events, each with its time, and its samples. Drop the oldest rows beyond the limits."""
+
+        def write(db: sqlite3.Connection) -> None:
+            number = _number(db, node)
+            db.executemany("INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)", [
+                (number, event["id"], at, event["kind"], event["severity"], json.dumps([event, keys_in(event)]))
+                for at, event in events
+            ])  # fmt: skip
+            db.executemany(f"INSERT OR IGNORE INTO sample VALUES (?{', ?' * len(Sample._fields)})",
+                           [(number, *sample) for sample in samples])  # fmt: skip
+            for table in (table for table, rows in zip(KEPT, (events, samples), strict=True) if rows):
+                db.execute(f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
+                           "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)", (number, KEPT[table]))  # fmt: skip
+            self.changes += 1
+
+        if events or samples:
+            self._use(write)
+
+    def rewind(self, table: Table, node: str, newest: int) -> None:
+        """Drop the rows after an id: the gateway's own file was restored from a backup, and it uses the ids again."""
+        self._rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
+        self.changes += 1
+
+    def newest(self, table: Table, node: str) -> tuple[int, float]:
+        """Return id and time of a gateway's last row; zeros if it has none."""
+        rows = self._rows(f"SELECT id, at FROM {table} WHERE {_OF_NODE} ORDER BY id DESC LIMIT 1", node)
+        return rows[0] if rows else (0, 0.0)
+
+    def heads(self) -> list[Head]:
+        """Return all events, by gateway and id."""
+        query = "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number ORDER BY number, id"
+        return self._use(lambda db: list(map(Head._make, db.execute(query))))
+
+    def bodies(self, heads: Iterable[Head]) -> dict[Head, Json]:
+        """Return events as the verb ``events`` of their gateway shows them."""
+        query, wanted = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?", list(heads)
+        return self._use(lambda db: {head: _event(body) for head in wanted
+                                     for [body] in db.execute(query, (head.node, head.id))})  # fmt: skip
+
+    def events_after(self, node: str, after: int, most_bytes: int) -> list[Json]:
+        """Return a gateway's events after an id, oldest first, as many as fit."""
+
+        def read(db: sqlite3.Connection) -> list[Json]:
+            found, left = [], most_bytes
+            for [body] in db.execute(f"SELECT body FROM event WHERE {_OF_NODE} AND id > ? ORDER BY id", (node, after)):
+                found.append(_event(body))
+                if (left := left - len(body)) <= 0:
+                    break
+            return found
+
+        return self._use(read)
+
+    def samples_after(self, node: str, after: int, limit: int) -> list[Sample]:
+        """Return a gateway's samples after an id, oldest first."""
+        return self._samples("id > ? ORDER BY id LIMIT ?", node, after, limit)
+
+    def edges(self, node: str) -> list[Sample]:
+        """Return a gateway's samples at which a role may have changed, oldest first."""
+        return self._samples("edge ORDER BY id", node)
+
+    def aggregated(self, since: float, until: float, step_s: int) -> list[Any]:
+        """Return for each step with samples: its number, then the mean and the maximum of each metric."""
+        values = ", ".join(f"round(avg({name}), 3), max({name})" for name in METRICS)
+        return self._rows(f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
+                          "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step", since, until, step_s)  # fmt: skip
+
+    def _samples(self, condition: str, *values: object) -> list[Sample]:
+        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {condition}"
+        return list(map(Sample._make, self._rows(query, *values)))
+
+    def _rows(self, query: str, *values: object) -> list[Any]:
+        return self._use(lambda db: db.execute(query, values).fetchall())
+
+    def _use(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        with self._lock:
+            try:
+                try:
+                    return self._transaction(work)
+                except (sqlite3.DatabaseError, ValueError, TypeError) as error:
+                    if not _is_damage(error):
+                        raise
+                    log.warning("The history file %s is damaged and is created again: %s", self.path, error)
+                for path in (self.path.with_name(f"{self.path.name}-journal"), self.path):
+                    path.unlink(missing_ok=True)
+                self.changes += 1
+                return self._transaction(work)
+            except (sqlite3.Error, OSError) as error:
+                raise RequestRefused(
+                    Sentence("The history file %(path)s cannot be used: %(cause)s.",
+                             path=self.path, cause=cause_of(error)),
+                    Sentence("Check whether the disk is full or read-only."),
+                ) from None  # fmt: skip
+
+    def _transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        os.close(os.open(self.path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
+        with closing(sqlite3.connect(self.path)) as db:
+            db.executescript("PRAGMA cache_size = -256; PRAGMA synchronous = NORMAL")
+            if not db.execute("PRAGMA user_version").fetchone()[0]:
+                db.executescript(_SCHEMA)
+            with db:
+                return work(db)
+
+
+def _number(db: sqlite3.Connection, node: str) -> int:
+    """Return a gateway's number in the file. A new gateway replaces the one whose last sample is the oldest."""
+    numbers: dict[str, int] = dict(db.execute(
+        "SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC"))
+    if node in numbers:
+        return numbers[node]
+    for number in list(numbers.values())[MAX_GATEWAYS - 1 :]:
+        for table in KEPT:
+            db.execute(f"DELETE FROM {table} WHERE gateway = ?", (number,))
+        db.execute("DELETE FROM gateway WHERE number = ?", (number,))
+    return db.execute("INSERT INTO gateway (node) VALUES (?)", (node,)).lastrowid or 0
+
+
+def _event(body: str) -> Json:
+    event: Json = restored(*json.loads(body))
+    return event
+
+
+def _is_damage(error: Exception) -> bool:
+    """Tell bad content from a disk that is full, read-only or failing; those have error codes of their own."""
+    code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
+    return code in (sqlite3.SQLITE_ERROR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)

@@ -1,0 +1,203 @@
+"""The agent's side of the history: one job that records, and the answers to the verbs that read."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from ..agent.cluster import Cluster
+from ..agent.manager import Manager
+from ..agent.scheduler import Periodic
+from ..errors import ClusterError, PeerUnavailable, RequestRefused
+from ..linux.clock import boot_time_s
+from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
+from ..settings.values import Json
+from . import timeline
+from .archive import FILE_NAME, KEPT, METRICS, Archive, Head
+from .config import SPANS
+from .recorder import SAMPLE_INTERVAL_S, Recorder
+from .timeline import Incident, Record, iso
+
+COPY_JOB = "copy history"
+#: Period of copying while rows are left, and while the agent has just started, s.
+CATCH_UP_INTERVAL_S = 5.0
+#: Pages copied in one run of the job.
+PAGES = 10
+#: A reader makes the job run at once if the copy is older than this, s.
+FRESH_S = 10.0
+#: Limits of the events in one incident: their number, and their characters.
+MAX_STORY, MAX_STORY_SIZE = 300, 120_000
+
+
+class HistoryManager(Manager):
+    """:param soon: runs a job now."""
+
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, soon: Callable[[str], None]) -> None:
+        self._cluster, self._soon = cluster, soon
+        self.archive = Archive(Path(cluster.config.state_dir) / FILE_NAME)
+        self._recorder = Recorder(cluster, rpc, self.archive)
+        self._started_at, self._asked_at = boot_time_s(), -math.inf
+        self._more = False
+        self._problem = ""  # why the other gateway's rows may be missing
+        self._reading = threading.Lock()
+        self._strips: dict[str, tuple[object, Json]] = {}
+
+    def periodic_jobs(self) -> Periodic:
+        return {"sample": (SAMPLE_INTERVAL_S, self._sample), COPY_JOB: (self._copy_period_s, self._copy)}
+
+    def _sample(self) -> str:
+        self._recorder.sample(self._cluster.heartbeat.snapshot())
+        return "stored"
+
+    def _copy_period_s(self) -> float:
+        starting = self._problem and boot_time_s() - self._started_at < SAMPLE_INTERVAL_S
+        return CATCH_UP_INTERVAL_S if self._more or starting else SAMPLE_INTERVAL_S
+
+    def _copy(self, pages: int = PAGES) -> str:
+        self._asked_at, self._more = boot_time_s(), False
+        self._more = not self._recorder.copy_own(pages)
+        peer = self._cluster.heartbeat.snapshot()["peer"]
+        self._problem = self._copy_peer(peer, pages) if peer else ""
+        return self._problem or ("rows are left" if self._more else "complete")
+
+    def _copy_peer(self, peer: Json, pages: int) -> str:
+        if peer["role"] == "unknown":
+            return _not_heard(peer)
+        try:
+            self._more |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
+        except ClusterError as error:
+            if isinstance(error, PeerUnavailable) or "does not understand" not in error.message:
+                return Sentence("The latest events of %(peer)s may be missing. %(why)s",
+                                peer=peer["name"], why=error.message)  # fmt: skip
+            return Sentence("%(peer)s runs an older version and shares no history. Its own events page shows its "
+                            "events.", peer=peer["name"])  # fmt: skip
+        return ""
+
+    def refresh(self, wait: bool = False) -> str:
+        """Bring the file up to date for a reader. Return why rows of the other gateway may be missing, or "".
+
+        :param wait: ask the other gateway now if it is heard, instead of leaving that to the job.
+        """
+        seen = self._cluster.heartbeat.snapshot()
+        with suppress(ClusterError):  # a full disk: the jobs report it, and the stored rows can still be read
+            self._recorder.sample(seen, only_changes=True)
+            self._recorder.copy_own(pages=2)
+            if wait:
+                self._copy(pages=1)
+        if (peer := seen["peer"]) is None:
+            return ""
+        if peer["role"] == "unknown":
+            return _not_heard(peer)
+        if boot_time_s() - self._asked_at > FRESH_S:
+            self._soon(COPY_JOB)
+        return self._problem
+
+    def gateways(self) -> list[tuple[str, str]]:
+        """Return id and name of the members, in the same order on both."""
+        heads = self._cluster.heads()
+        if heads is None:
+            return [(self._cluster.node_id, self._cluster.config.node_name)]
+        return sorted(((node.node_id, node.name) for node in heads.applied.settings.nodes), key=lambda one: one[::-1])
+
+    # Verbs ----------------------------------------------------------------------------------------------
+
+    def history(self, span: str, limit: int, before: int | None) -> Json:
+        """Return lanes, marks and incidents. It never waits for the other gateway."""
+        problem, window = self.refresh(), SPANS[span].window(time.time())
+        with self._reading:  # many open pages ask for the same, and one computes it
+            key = self.archive.changes, len(self._recorder.pending), window, self.gateways(), limit, before
+            if self._strips.get(span, (None, {}))[0] != key:
+                self._strips[span] = key, self._history(*window, limit, before or math.inf)
+            return {"span": span, **self._strips[span][1], "problem": problem}
+
+    def _history(self, since: float, until: float, limit: int, before: float) -> Json:
+        heads, gateways = self.archive.heads(), self.gateways()
+        found = [one for one in timeline.incidents(timeline.in_order(heads)) if since <= one.lead.at < until]
+        marks = timeline.marks(found, until - since)
+        earlier = [one for one in reversed(found) if one.at * 1000 < before]
+        failovers = [one for one in found if one.moves]
+        shown = [*earlier[:limit], *failovers[-1:], *(one for one, _ in marks)]
+        bodies = self.archive.bodies({event for one in shown for event in one.telling})
+        records = [*(self._record(node, heads) for node, _ in gateways), Record((), (), 0.0)]
+        return {
+            "since": iso(since), "until": iso(until),
+            "lanes": [{"node_id": node, "name": name,
+                       "periods": timeline.lane(records[index], records[1 - index], since, until)}
+                      for index, (node, name) in enumerate(gateways)],
+            "marks": [{**one.summary(bodies), "more": more} for one, more in marks],
+            "last_failover": failovers[-1].summary(bodies) if failovers else None,
+            "incidents": [one.summary(bodies) for one in earlier[:limit]], "total": len(found),
+            "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
+        }  # fmt: skip
+
+    def _record(self, node: str, heads: Sequence[Head]) -> Record:
+        edges, events = self.archive.edges(node), [event for event in heads if event.node == node]
+        if node == self._cluster.node_id:
+            return Record([*edges, *list(self._recorder.pending)], events, math.inf)
+        return Record(edges, events, max(self.archive.newest(table, node)[1] for table in KEPT))
+
+    def incident(self, link: str) -> Json:
+        """Return the incident to which an event belongs.
+
+        :param link: an event's name; a bare id names one of this gateway; "": the last failover, or incident.
+        :raises RequestRefused: there is no such event.
+        """
+        problem = self.refresh(wait=True)
+        with self._reading:
+            events = timeline.in_order(self.archive.heads())
+            found = timeline.incidents(events)
+        link = f"{self._cluster.node_id[:8]}-{link}" if link.isdigit() else link
+        incident = _find(link, events, found)
+        around = timeline.story(incident, events)
+        first = max(0, min(around.index(incident.events[0]) - 20, len(around) - MAX_STORY))
+        story = around[first : first + MAX_STORY]
+        bodies, shown, size = self.archive.bodies({*story, *incident.telling}), [], 0
+        for head in filter(bodies.__contains__, story):
+            body = bodies[head]
+            size += sum(len(ascii(text)) for text in (body["text"], *body["evidence"]))
+            if size <= MAX_STORY_SIZE:
+                shown.append({"offset_ms": 0, **body, "user": body.get("user") or "", "at": iso(head.at),
+                              "node_id": head.node, "lead": head == incident.lead})  # fmt: skip
+        return {
+            **incident.summary(bodies), "events": shown, "omitted": len(around) - len(shown),
+            "gateways": [name for _, name in self.gateways()], "clock": self._cluster.config.node_name,
+            "previous": next((one.events[0].link for one in reversed(found) if one.at < incident.at), None),
+            "next": next((one.events[0].link for one in found if one.at > incident.at), None), "problem": problem,
+        }  # fmt: skip
+
+    def graphs(self, span: str) -> Json:
+        """Return mean and maximum of each metric for each step in which either gateway took a sample."""
+        self.refresh()
+        chosen = SPANS[span]
+        since, until = chosen.window(time.time())
+        rows = self.archive.aggregated(since, until, chosen.step_s)
+        return {
+            "span": span, "since": iso(since), "until": iso(until), "step_s": chosen.step_s,
+            "series": {name: [{"at": iso(since + row[0] * chosen.step_s), "mean": row[at], "max": row[at + 1]}
+                              for row in rows if row[at] is not None]
+                       for name, at in zip(METRICS, range(1, 2 * len(METRICS), 2), strict=True)},
+        }  # fmt: skip
+
+
+def _not_heard(peer: Json) -> str:
+    return Sentence("%(peer)s is not heard, so its latest events may be missing.", peer=peer["name"])
+
+
+def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incident:
+    if not link:
+        if not found:
+            raise RequestRefused(Sentence("No incident is recorded."), Sentence("Nothing needs to be done."))
+        return next((one for one in reversed(found) if one.moves), found[-1])
+    event = next((event for event in events if event.link == link), None)
+    if event is None:
+        raise RequestRefused(
+            Sentence("This gateway has no record of incident %(link)s.", link=link),
+            Sentence("Check the link, or open it on the other gateway. The last %(count)s events of each gateway are "
+                     "kept.", count=KEPT["event"]),
+        )  # fmt: skip
+    return next((one for one in found if one.at <= event.at <= one.events[-1].at), Incident([event], []))
