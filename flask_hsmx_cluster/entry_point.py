@@ -49,7 +49,7 @@ class _Both(click.Command):
         return chosen.make_context(info_name, args, parent, **extra)
 
     def get_help(self, ctx: click.Context) -> str:
-        parts = [_ours().get_help(ctx), "The app's own:", self._hosts.get_help(ctx)]
+        parts = [_ours().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
         if hidden := sorted(_ours().commands.keys() & getattr(self._hosts, "commands", ())):
             parts.append(f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
                          'Give the app\'s group a second name: app.cli.add_command(group, "NAME").')

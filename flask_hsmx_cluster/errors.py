@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar
@@ -125,16 +126,16 @@ class Replaced(PeerUnavailable):
 
     code = "replaced"
 
-    def __init__(
-        self,
-        message: str = "This gateway was replaced: its cluster goes on without it.",
-        remedy: str = "Let it leave the cluster. Then join anew with a pairing code, or use it for something else.",
-    ) -> None:
+    MESSAGE = Sentence("This gateway was replaced. The cluster continues without it.")
+    REMEDY = Sentence("Let this gateway leave the cluster. Then join again with a pairing code, or use it for "
+                      "something else.")
+
+    def __init__(self, message: str = MESSAGE, remedy: str = REMEDY) -> None:
         super().__init__(message, remedy)
 
 
 class NetworkError(ClusterError):
-    """The kernel refused an operation on a port or an address."""
+    """The kernel refused an operation on an interface or an address."""
 
     code = "network"
 
@@ -165,7 +166,7 @@ class DataConflict(ClusterError):
 
     @property
     def can_overwrite(self) -> bool:
-        """Whether the present row can be replaced all the same, if a person says so."""
+        """Whether the present row can be overwritten on request."""
         return self.kind in ("changed", "exists")
 
     def as_dict(self) -> dict[str, object]:
@@ -249,6 +250,11 @@ def cause_of(error: BaseException) -> str:
     return message
 
 
+def cause_of_errno(number: int) -> str:
+    """Like :func:`cause_of`, for an error number that the kernel reported."""
+    return _CAUSES.get(number) or os.strerror(number)
+
+
 def _system_cause(error: OSError) -> str:
     # By name, because the agent must not load ssl. Their numbers are not errno values.
     kinds = {kind.__name__ for kind in type(error).__mro__}
@@ -263,4 +269,4 @@ def _system_cause(error: OSError) -> str:
         return _CAUSES[error.errno]
     if isinstance(error, TimeoutError):
         return _TIMED_OUT
-    return _CLOSED if isinstance(error, ConnectionError) and not error.args else error.strerror or ""
+    return _CLOSED if isinstance(error, ConnectionResetError) else error.strerror or ""

@@ -16,6 +16,7 @@ from typing import Any, Literal, NoReturn
 
 from flask import Flask
 
+from .sentence import Sentence
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
@@ -97,10 +98,12 @@ class HookRunner:
                 function, change = self._registered[message["number"]].function, message["told"]
                 assert function is not None
                 if (function() if change is None else function(RoleChange(**change))) is False:
-                    error = "it says no"
+                    error = Sentence("it returned False")
         except BaseException as problem:
             log.exception("A function failed")
-            error = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
+            # The firmware's own code failed: its developer needs the exception's name.
+            detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
+            error = Sentence("it raised an exception (%(detail)s)", detail=detail)
         self._answer(message["id"], error)
         os._exit(0)
 
@@ -116,9 +119,9 @@ class HookRunner:
                 if late or code == -signal.SIGALRM:
                     with contextlib.suppress(ProcessLookupError):
                         os.killpg(process, signal.SIGKILL)  # its children too
-                    self._answer(number, "it was not done within its limit, and was ended")
+                    self._answer(number, Sentence("it exceeded its time limit and was stopped"))
                 elif code:
-                    self._answer(number, f"its process ended with status {code}")
+                    self._answer(number, Sentence("its process exited with status %(code)s", code=code))
 
     def _answer(self, number: int, error: str) -> None:
         self._connection.send(json.dumps({"id": number, "error": error}).encode())

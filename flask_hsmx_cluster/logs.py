@@ -79,7 +79,7 @@ class ErrorsOnce(logging.Filter):
             return False
         self._seen[key] = now, 0
         if more:
-            record.msg, record.args = f"{record.getMessage()} (and {more} times since it was said last)", ()
+            record.msg, record.args = f"{record.getMessage()} (repeated {more} times since the last entry)", ()
         return True
 
 

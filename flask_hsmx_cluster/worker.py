@@ -17,7 +17,7 @@ from typing import Any
 
 from . import logs
 from .errors import ClusterError
-from .sentence import with_keys
+from .sentence import Sentence, with_keys
 
 log = logging.getLogger(__name__)
 #: Descriptors of the two sockets and the log level, in a worker's environment.
@@ -54,7 +54,7 @@ class AgentSocket:
         line = json.dumps(with_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))
-            why = ClusterError("The answer is too long.", "Ask for less.")
+            why = ClusterError(Sentence("The answer is too long."), Sentence("Request less at a time."))
             reply = {"id": message.get("id"), "verb": message.get("verb"), "ok": False, "error": why.as_dict()}
             line = json.dumps(reply).encode()
         with self._lock:

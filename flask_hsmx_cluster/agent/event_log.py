@@ -10,9 +10,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ..decision.active import GRANTED_WORDS
-from ..decision.model import HandoverReason
-
 log = logging.getLogger(__name__)
 #: Kinds of events whose condition raises an alarm if it lasts.
 ALARMED = frozenset({
@@ -21,9 +18,9 @@ ALARMED = frozenset({
 })  # fmt: skip
 #: Endings of the event ``active`` after a requested or first activation.
 ORDINARY = (
-    *(words for motive, words in GRANTED_WORDS.items() if motive is not HandoverReason.HEALTH),
-    "this gateway has just created the cluster", "it is the only gateway of its cluster",
-    "the agent was restarted and its lease is still valid",
+    "an operator requested a failover", "agent was stopped", "went into maintenance", "agent was restarted",
+    "had been healthy for long enough", "it created the cluster", "it was the only gateway in the cluster",
+    "its agent was restarted while its lease was still valid",
 )  # fmt: skip
 #: Alarms that need no action.
 CALM = frozenset({"restart"})
@@ -92,7 +89,7 @@ class _Present:
 
     def over(self) -> None:
         if self.level:  # a logged alarm also gets its end logged
-            log.log(min(self.level, logging.WARNING), "Over: %s", self.text)
+            log.log(min(self.level, logging.WARNING), "Cleared: %s", self.text)
 
 
 def _cause(key: str) -> str:

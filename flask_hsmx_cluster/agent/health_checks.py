@@ -12,6 +12,9 @@ from pathlib import Path
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
+from ..errors import cause_of
+from ..sentence import Sentence
+
 #: Less free space than this in the state directory or the database's is ill health, bytes.
 MIN_DISK_FREE = 50 * 1024 * 1024
 #: A database that has not answered by then counts as ill, s.
@@ -30,7 +33,7 @@ def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
         with contextlib.suppress(OSError):
             free.append(shutil.disk_usage(directory).free)
     least = min(free)
-    return least < MIN_DISK_FREE, f"{least // (1024 * 1024)} MB free"
+    return least < MIN_DISK_FREE, Sentence("%(mb)s MB free", mb=least // (1024 * 1024))
 
 
 def database_is_silent(url: str) -> tuple[bool, str]:
@@ -42,9 +45,9 @@ def database_is_silent(url: str) -> tuple[bool, str]:
     try:
         found = make_url(url)
     except ArgumentError:
-        return True, "its URL cannot be read"
+        return True, Sentence("its URL is invalid")
     if not found.drivername.startswith("postgresql"):
-        return False, f"{found.drivername} is no server"
+        return False, Sentence("%(driver)s is not a database server", driver=found.drivername)
     host = found.query.get("host") or found.host or "/var/run/postgresql"
     host = host if isinstance(host, str) else host[0]
     port = found.port or 5432
@@ -53,8 +56,10 @@ def database_is_silent(url: str) -> tuple[bool, str]:
             connection.sendall(_SSL_REQUEST)
             answer = connection.recv(1)
     except OSError as error:
-        return True, f"{host}: {error.strerror or error}"
-    return answer not in (b"S", b"N"), "it answers" if answer in (b"S", b"N") else "it does not speak PostgreSQL"
+        return True, Sentence("%(host)s: %(cause)s", host=host, cause=cause_of(error))
+    return answer not in (b"S", b"N"), Sentence("it answers") if answer in (b"S", b"N") else Sentence(
+        "the server is not PostgreSQL",
+    )
 
 
 def _connect(host: str, port: int) -> socket.socket:

@@ -86,7 +86,7 @@ def read_config() -> AgentConfig:
     """Return the configuration that ``flask cluster agent`` left on an inherited descriptor."""
     number = os.environ.get("HSMX_CLUSTER_CONFIG_FD", "")
     if not number.isdigit():
-        sys.exit("The agent is started by `flask cluster agent`, which hands it its configuration.")
+        sys.exit("Start the agent with `flask cluster agent`, which passes it its configuration.")
     with os.fdopen(int(number), "rb") as file:
         file.seek(0)
         return AgentConfig.from_json(file.read())
@@ -100,7 +100,7 @@ def lock_state_dir(config: AgentConfig) -> int:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
-        log.critical("Another agent runs already with the state directory %s", state_dir)
+        log.critical("Another agent is already running with the state directory %s", state_dir)
         sys.exit(1)
     return descriptor
 
@@ -185,7 +185,7 @@ def run(config: AgentConfig) -> None:
     ended.wait()
     if not stopped.is_set():
         os._exit(EXIT_FAILED)
-    log.info("Agent is asked to stop")
+    log.info("Agent is stopping")
     ending()
     jobs.let_end()
     if leaving.is_set():

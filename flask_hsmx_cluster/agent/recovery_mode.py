@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NoReturn
 
-from ..errors import RequestRefused
+from ..errors import RequestRefused, cause_of
 from ..sentence import Sentence
 from .store.sqlite import StoreDamaged, StoreError
 from .store.store import FILE_NAME
@@ -59,6 +59,6 @@ def put_aside(state_dir: Path) -> Path:
             if path.exists():
                 path.rename(f"{kept}{companion}")
     except OSError as error:
-        raise RequestRefused(Sentence("The node store cannot be put aside: %(why)s.", why=error.strerror),
-                             "The agent's user must own HSMX_CLUSTER_STATE_DIR.") from None  # fmt: skip
+        raise RequestRefused(Sentence("The damaged node store cannot be renamed: %(why)s.", why=cause_of(error)),
+                             Sentence("The agent's user must own HSMX_CLUSTER_STATE_DIR.")) from None
     return kept

@@ -23,7 +23,7 @@ from apscheduler.executors.pool import ThreadPoolExecutor
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.triggers.interval import IntervalTrigger
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 
@@ -92,7 +92,7 @@ class Jobs:
                 run()
                 state.result = "stopped"
             except BaseException:
-                log.exception("The heartbeat has failed; the kernel drops the addresses when their lease ends")
+                log.exception("The heartbeat has failed; the kernel removes the virtual IPs when their lease expires")
                 state.result = "failed"
                 failed()
 
@@ -173,7 +173,7 @@ class Jobs:
             pause_s = _seconds(state)
             state.trouble.over()
         except Exception as error:
-            state.result = f"failed: {error}"
+            state.result = f"failed: {cause_of(error)}"
             if not self._stopping:
                 state.trouble.failed(f"Job {state.name} {state.result}", unexpected=not isinstance(error, ClusterError))
             with suppress(Exception):

@@ -19,7 +19,7 @@ from typing import Any, BinaryIO, ClassVar, TypeVar
 
 from .. import worker as worker_module
 from ..control import result_from_dict
-from ..errors import ClusterError, RequestRefused
+from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux import file_io
 from ..linux.clock import boot_time_s
 from ..notify.config import Target
@@ -29,6 +29,7 @@ from ..sentence import Sentence, restored
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
+RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u hsmx-cluster-agent`.")
 T = TypeVar("T")
 #: Default timeout of a request on the patient socket, s.
 ASK_TIMEOUT_S = 20.0
@@ -162,7 +163,7 @@ class WorkerProcess:
 
     def distrust(self) -> None:
         """Treat the worker as dead after a malformed message, so that it is restarted."""
-        log.error("%s says what cannot be read. It is started again.", self.NAME)
+        log.error("%s sent an invalid message and will be restarted.", self.NAME)
         prompt, self._prompt = self._prompt, None
         if prompt is not None:
             prompt.close()
@@ -177,18 +178,19 @@ class WorkerProcess:
         :raises ClusterError: what it answered.
         """
         if not self._asking.acquire(timeout=timeout_s):
-            raise self.Down(f"{self.WHAT} was busy for {timeout_s:.0f} s.", self.LOOK)
+            raise self.Down(Sentence("%(name)s was busy for %(seconds)s s.", name=self.WHAT,
+                                     seconds=f"{timeout_s:.0f}"),
+                            self.LOOK)
         try:
             patient = self._patient
             if patient is None:
-                raise self.Down(f"{self.NAME} does not run.", "It is started again by itself.")
+                raise self.Down(Sentence("%(name)s is not running.", name=self.NAME), RESTARTS)
             number = next(self._numbers)
             message = {"id": number, "verb": verb, "at": boot_time_s(), "within_s": timeout_s, "arguments": arguments}
             line = json.dumps(message).encode() + b"\n"
             if len(line) > LONGEST_LINE:
-                raise RequestRefused(Sentence("This is too much for one request. %(name)s was not asked.",
-                                              name=self.NAME),
-                                     "Ask for less.")
+                raise RequestRefused(Sentence("The request is too large. %(name)s did not receive it.", name=self.NAME),
+                                     Sentence("Request less at a time."))
             try:
                 patient.settimeout(timeout_s)
                 patient.sendall(line)
@@ -196,13 +198,15 @@ class WorkerProcess:
             except ValueError:
                 self._patient = None
                 patient.close()
-                raise self.Down(f"{self.NAME} says what cannot be read.", "It is started again by itself.") from None
+                raise self.Down(Sentence("%(name)s sent an invalid answer.", name=self.NAME), RESTARTS) from None
             except TimeoutError:
-                raise self.Down(f"{self.WHAT} did not answer within {timeout_s:.0f} s.", self.LOOK) from None
+                raise self.Down(Sentence("%(name)s did not answer within %(seconds)s s.", name=self.WHAT,
+                                         seconds=f"{timeout_s:.0f}"),
+                                self.LOOK) from None
             except OSError:
                 self._patient = None  # the stream is out of step
                 patient.close()
-                raise self.Down(f"{self.NAME} has ended.", "It is started again by itself.") from None
+                raise self.Down(Sentence("%(name)s has stopped.", name=self.NAME), RESTARTS) from None
         finally:
             self._asking.release()
 
@@ -253,8 +257,8 @@ class ReplicatorProcess(WorkerProcess):
     """
 
     MODULE = "flask_hsmx_cluster.replication"
-    NAME = "The replicator"
-    WHAT, LOOK = "The database", "See whether PostgreSQL runs."
+    NAME = Sentence("The replicator")
+    WHAT, LOOK = Sentence("The database"), Sentence("Check that PostgreSQL is running.")
     Down = ReplicatorDown
 
     def __init__(self, log_level: str = "INFO", shared: bool = True) -> None:
@@ -270,8 +274,8 @@ class FilesProcess(WorkerProcess):
     """The worker that synchronises files."""
 
     MODULE = "flask_hsmx_cluster.files"
-    NAME = WHAT = "The process of files"
-    LOOK = "It is started again by itself; see the agent's log."
+    NAME = WHAT = Sentence("The file replication process")
+    LOOK = RESTARTS
     Down = FilesDown
 
 
@@ -308,7 +312,7 @@ class SenderProcess:
                 return None
             self.end()
         if self._output.closed:
-            return False, "Sending took too long."
+            return False, Sentence("Sending timed out.")
         with self._output:
             self._output.seek(0)
             return self._read(self._output.read(MAX_OUTPUT))
@@ -318,7 +322,7 @@ class SenderProcess:
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(self._most_s)
         result = self.result()
-        return (False, "Sending took too long.") if result is None else result
+        return (False, Sentence("Sending timed out.")) if result is None else result
 
     def end(self) -> None:
         """End the process, if it has not ended."""
@@ -332,7 +336,7 @@ class SenderProcess:
             result = found["ok"] is True, str(found["answer"])[:1000]
             self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
         except (ValueError, KeyError, TypeError):
-            return False, "The process that sends has failed; see the agent's log."
+            return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
         return result
 
 
@@ -345,15 +349,15 @@ def look(where: str) -> Certificate:
     """Fetch a server's certificate in a short-lived process, because the agent loads no TLS.
 
     :param where: address and port.
-    :raises RequestRefused: none is seen; the message is no whole sentence.
+    :raises RequestRefused: no certificate was received; the message is a clause.
     """
     host, _, port = where.rpartition(":")
     host = host.strip("[]")
     try:  # start no process for a closed port
         socket.create_connection((host, int(port)), CONNECT_S).close()
     except OSError as error:
-        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)",
-                                      where=where, why=error.strerror or "in time")) from None
+        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)", why=cause_of(error),
+                                      where=where)) from None
     try:
         done = subprocess.run(
             [*BARE, *worker_module.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
@@ -364,4 +368,4 @@ def look(where: str) -> Certificate:
             raise RequestRefused(str(found["problem"])[:120])
         return Certificate.from_dict(found["certificate"])
     except (OSError, ValueError, KeyError, TypeError, subprocess.SubprocessError):
-        raise RequestRefused("the process that looks has failed") from None
+        raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 from typing import Self
 from urllib.parse import urlsplit
 
-from ..errors import ConfigError
+from ..errors import ConfigError, cause_of
 from ..settings.values import read, write
 
 #: Maximum number of etcd endpoints.
@@ -48,7 +48,7 @@ class ArbiterConfig:
                 address_of(endpoint)
             return config
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"What is stated of the arbiter cannot be read: {error!r:.100}") from None
+            raise ConfigError(f"The arbiter's configuration is invalid: {cause_of(error):.100}") from None
 
 
 def address_of(endpoint: str) -> tuple[str, int]:

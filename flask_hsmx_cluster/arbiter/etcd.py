@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..http_tls import handshake_failure, read_body
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .config import ArbiterConfig, address_of
 
 #: Timeout for each of connect, handshake and reply, per member.
@@ -63,7 +63,7 @@ class Etcd:
         if not self._lease or not self._kept_alive(ttl_s):
             reply = self._ask("/v3/lease/grant", {"TTL": str(ttl_s)})
             if _number(reply.get("TTL")) < ttl_s:
-                raise NoAnswer("it grants a shorter lease than asked for")
+                raise NoAnswer(Sentence("etcd granted a shorter lease than requested"))
             self._lease = str(_number(reply.get("ID")))
         name, value = _base64(key), _base64(owner)
         mine = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
@@ -89,7 +89,7 @@ class Etcd:
                     return False
                 break
             reply = inner["response_txn"] if isinstance(inner.get("response_txn"), dict) else {}
-        raise NoAnswer("it answers something else than was asked")
+        raise NoAnswer(Sentence("etcd's answer does not match the request"))
 
     def leave(self) -> None:
         """Release the key.
@@ -107,7 +107,7 @@ class Etcd:
         """
         reply = self._ask("/v3/kv/range", {"key": _base64(PROBE_KEY), "limit": "1"})
         if not isinstance(reply.get("header"), dict):
-            raise NoAnswer("it answers something else than etcd does")
+            raise NoAnswer(Sentence("the answer is not from etcd"))
 
     def close(self) -> None:
         if self._connection is not None:
@@ -118,7 +118,7 @@ class Etcd:
         """Renew the lease; return whether it lasts ``ttl_s``, which the settings may have raised."""
         reply = self._ask("/v3/lease/keepalive", {"ID": self._lease}).get("result")
         if not isinstance(reply, dict):
-            raise NoAnswer("it answers something else than was asked")
+            raise NoAnswer(Sentence("etcd's answer does not match the request"))
         return _number(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
 
     def _ask(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
@@ -129,9 +129,10 @@ class Etcd:
                 return self._ask_one(path, request)
             except NoAnswer as error:
                 self.close()
-                problems.append(f"{self._config.endpoints[self._first].removeprefix('https://')} {error.message}")
+                member = self._config.endpoints[self._first].removeprefix("https://")
+                problems.append(Sentence("%(host)s: %(cause)s", host=member, cause=error.message))
                 self._first = (self._first + 1) % len(self._config.endpoints)
-        raise NoAnswer("; ".join(problems))
+        raise NoAnswer(joined(problems, "; "))
 
     def _ask_one(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
@@ -139,12 +140,12 @@ class Etcd:
             return self._rpc(path, request)
         except ConnectionError:
             if not used_before:
-                raise NoAnswer("closes the connection") from None
+                raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
         self.close()  # the server may have closed an idle connection
         try:
             return self._rpc(path, request)
         except ConnectionError:
-            raise NoAnswer("closes the connection") from None
+            raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
 
     def _rpc(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
@@ -159,18 +160,18 @@ class Etcd:
         except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):  # also: http.client.RemoteDisconnected
             raise ConnectionError from None
         except http.client.HTTPException:
-            raise NoAnswer("does not speak HTTP") from None
+            raise NoAnswer(Sentence("the answer is not valid HTTP")) from None
         except TimeoutError:
-            raise NoAnswer("does not answer in time") from None
+            raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
-            raise NoAnswer(Sentence("breaks off (%(error)s)", error=_error_text(error))) from None
+            raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_error_text(error))) from None
         if len(content) > MAX_ANSWER:
-            raise NoAnswer("answers more than etcd does")
+            raise NoAnswer(Sentence("the answer is too long for etcd"))
         if status != 200:
-            raise NoAnswer(Sentence("answers %(status)s%(content)s", status=status, content=_reason(content)))
+            raise NoAnswer(Sentence("HTTP status %(status)s%(content)s", status=status, content=_reason(content)))
         reply = _object(content)
         if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
-            raise NoAnswer(Sentence("answers with an error%(content)s", content=_reason(content)))
+            raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_reason(content)))
         return reply
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -182,14 +183,14 @@ class Etcd:
         try:
             context = self.context()
         except OSError as error:
-            raise NoAnswer(Sentence("cannot be asked, as the certificates here are of no use (%(error)s)",
+            raise NoAnswer(Sentence("this gateway's certificates cannot be used (%(error)s)",
                                     error=_error_text(error))) from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
         except TimeoutError:
-            raise NoAnswer("does not answer in time") from None
+            raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
-            raise NoAnswer(Sentence("cannot be reached (%(error)s)", error=_error_text(error))) from None
+            raise NoAnswer(_error_text(error)) from None
         try:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with _bounded(plain, self._step_s):
@@ -197,10 +198,10 @@ class Etcd:
         except BaseException as error:
             plain.close()
             if isinstance(error, ssl.SSLCertVerificationError):
-                raise NoAnswer(Sentence("is not who it should be (%(verify_message)s)",
-                                        verify_message=error.verify_message)) from None
+                raise NoAnswer(Sentence("the TLS certificate was rejected (%(detail)s)",
+                                        detail=error.verify_message)) from None
             if isinstance(error, TimeoutError):
-                raise NoAnswer("does not answer in time") from None
+                raise NoAnswer(Sentence("the operation timed out")) from None
             if isinstance(error, OSError):
                 raise NoAnswer(handshake_failure(error)) from None
             raise
@@ -247,14 +248,14 @@ def _object(content: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         found = None
     if not isinstance(found, dict):
-        raise NoAnswer("answers something else than etcd does")
+        raise NoAnswer(Sentence("the answer is not from etcd"))
     return found
 
 
 def _number(value: object) -> int:
     """Parse a 64-bit integer, which etcd's JSON encodes as a string."""
     if not isinstance(value, str) or not re.fullmatch("[0-9]{1,20}", value, re.ASCII):
-        raise NoAnswer("it answers something else than etcd does")
+        raise NoAnswer(Sentence("the answer is not from etcd"))
     return int(value)
 
 
@@ -275,7 +276,8 @@ def _reason(content: bytes) -> str:
 
 
 def _error_text(error: OSError) -> str:
-    return _clean(getattr(error, "reason", None) or error.strerror or type(error).__name__)
+    cause = cause_of(error)
+    return cause if cause.isprintable() else _clean(cause)
 
 
 def _clean(text: str) -> str:

@@ -19,13 +19,13 @@ SET_UP_INTERVAL_S = 2.0
 SET_UP_TIMEOUT_S = 5.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
 AWAY_ALARM_S = 15.0
-REMEDY = "See whether etcd runs there, and whether this gateway's way to it and its certificates are in order."
+REMEDY = Sentence("Check that etcd is running, that this gateway can reach it, and that the certificates are valid.")
 
 
 class ArbiterManager(WorkerManager[ArbiterProcess]):
     """Runs the worker, which also probes the arbiter while no decision needs it."""
 
-    NOT_READY = logging.INFO, "The arbiter cannot be asked yet"
+    NOT_READY = logging.INFO, "The arbiter is not available yet"
 
     def __init__(
         self, stated: ArbiterConfig, client: ArbiterClient, started: Callable[[], None] = lambda: None
@@ -69,15 +69,12 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def alarms(self) -> Iterator[Alarm]:
         if self._client.answers is True or boot_time_s() - self._client.since < AWAY_ALARM_S:
             return
-        harm = (
-            "a gateway that then loses the other one stops serving"
-            if self._stated.required
-            else "if the two gateways lose each other altogether, both serve"
-        )
+        harm = (Sentence("If the gateways lose contact now, neither serves guests.")
+                if self._stated.required
+                else Sentence("If the gateways lose all contact now, both serve (split-brain)."))
         yield Alarm("arbiter", "critical" if self._stated.required else "warning",
-                    Sentence("The arbiter does not answer (%(why_not)s): %(harm)s.",
-                             why_not=self._why_not(), harm=harm),
-                    self._remedy())  # fmt: skip
+                    Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._why_not(), harm=harm),
+                    self._remedy())
 
     def preflight(self) -> Iterator[Finding]:
         """Does it answer this gateway?"""
@@ -91,7 +88,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             return ""
         if self._problem is not None:
             return self._problem.message.rstrip(".")
-        return self._client.text or "it has not been looked at yet"
+        return self._client.text or Sentence("not checked yet")
 
     def _remedy(self) -> str:
         return (self._problem.remedy if self._problem else "") or REMEDY

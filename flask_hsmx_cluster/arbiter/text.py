@@ -16,16 +16,17 @@ def describe(status: dict[str, Any]) -> Row | None:
         return None
     name, since, peer = _("Arbiter"), words.duration(arbiter["since_s"]), (status["peer"] or {}).get("name", "")
     if arbiter["word"] == "granted":
-        return Row("warn", name, _("%(peer)s is not heard. The arbiter lets this gateway serve.", peer=peer))
+        return Row("warn", name,
+                   _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer))
     if arbiter["word"] == "denied":
-        text = _("%(peer)s is not heard. The arbiter lets it serve, and not this gateway.", peer=peer)
+        text = _("No heartbeats arrive from %(peer)s. The arbiter lets %(peer)s serve instead of this gateway.",
+                 peer=peer)
         return Row("warn", name, text)
     if arbiter["answers"]:
-        use = _("it is asked only if the two gateways do not hear each other.")
-        return Row("ok", name, _("answers, for %(since)s now; %(use)s", since=since, use=use))
+        return Row("ok", name, _("reachable for %(since)s; it is used only if the gateways lose contact.", since=since))
     if arbiter["required"]:
-        harm = _("A gateway that loses the other one now stops serving.")
+        harm = _("If the gateways lose contact now, neither serves guests.")
     else:
-        harm = _("Nothing depends on it as long as the two gateways hear each other.")
-    text = _("has not answered for %(since)s (%(why)s). %(harm)s", since=since, why=arbiter["text"], harm=harm)
+        harm = _("This has no effect while the gateways are in contact.")
+    text = _("has not answered for %(since)s (%(why)s). %(harm)s", why=_(arbiter["text"]), since=since, harm=harm)
     return Row("bad" if arbiter["required"] else "warn", name, text)

@@ -13,8 +13,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from ..errors import ClusterError, ConfigError
+from ..errors import ClusterError, ConfigError, cause_of
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from ..worker import AgentSocket, sockets_to_agent
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
@@ -65,10 +66,9 @@ class ArbiterWorker:
             self._etcd = etcd
             etcd.context()
         except OSError as error:
-            problem = ConfigError(
-                f"The certificates for the arbiter cannot be used ({error.strerror or type(error).__name__}).",
-                "See HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY; the agent's user must be able to read them.",
-            )
+            problem = ConfigError(f"The certificates for the arbiter cannot be used: {cause_of(error)}.",
+                                  "Check HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY. The agent's user must be able "
+                                  "to read the files.")
             answer = {"ok": False, "error": problem.as_dict()}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
@@ -97,7 +97,7 @@ class ArbiterWorker:
         def hold() -> None:
             nonlocal word
             if self._etcd is None:
-                raise NoAnswer("it is not known yet where it is")
+                raise NoAnswer(Sentence("its address is not configured yet"))
             word = "granted" if self._etcd.hold(key, owner, ttl_s) else "denied"
 
         self._try(hold)

@@ -37,16 +37,22 @@ LOOK_INTERVAL_S, FIRST_ANSWER_S = 0.1, 5.0
 @click.pass_context
 @with_appcontext
 def _agent(context: click.Context) -> None:
-    """Run this gateway's agent in the place of this process."""
+    """Run, install or restart the agent.
+
+    Without a subcommand, this process becomes the agent.
+    """
     if context.invoked_subcommand is None:
         run_agent()
 
 
 @click.option("--within-s", type=Time("s"),
               help="How long the other gateway waits before it takes over: "
-                   "{minimum} to {maximum}, {default} if not said otherwise.".format_map(RESTART_TIME.schema))
+                   "{minimum} to {maximum} (default: {default}).".format_map(RESTART_TIME.schema))
 def _restart(within_s: int | None, as_json: bool) -> None:
-    """Restart the agent, after an upgrade for example; the virtual IPs stay where they are meanwhile."""
+    """Restart the agent without a failover.
+
+    Use it after an upgrade, for example. The virtual IPs stay in place.
+    """
     asked = time.monotonic()
     within_s = call("restart", **({} if within_s is None else {"within_s": within_s}))["within_s"]
     while True:
@@ -59,11 +65,9 @@ def _restart(within_s: int | None, as_json: bool) -> None:
         if node is not None and node["agent_up_s"] < took_s:
             break
         if took_s > within_s + FIRST_ANSWER_S:
-            raise AgentUnavailable(
-                f"The agent has ended, and did not come back within {within_s:.0f} s.",
-                "It is the service manager's to start it again: see `systemctl status hsmx-cluster-agent`. "
-                "The other gateway has taken over if this one was active.",
-            )
+            raise AgentUnavailable(f"The agent stopped and did not come back within {within_s:.0f} s.",
+                                   "The service manager must restart it: check `systemctl status hsmx-cluster-agent`. "
+                                   "If this gateway was active, the other gateway has taken over.")
     if as_json:
         return print_json({"took_s": round(took_s, 2), "role": node["role"]})
     return say(_("The agent is back after %(time)s. This gateway is %(role)s.",
@@ -89,7 +93,7 @@ def demand_directory(state_dir: Path) -> None:
         os.close(os.open(state_dir / "agent.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     except OSError as error:
         raise ConfigError(f"The agent cannot write {error.filename}: {error.strerror}.",
-                          f"The user that runs it must own that directory: chown -R USER {state_dir}") from None
+                          f"The agent's user must own that directory: chown -R USER {state_dir}") from None
 
 
 def run_agent() -> NoReturn:
@@ -114,17 +118,20 @@ def run_agent() -> NoReturn:
     os.execve(command[0], command, {**MEMORY, **os.environ, CONFIG_FD: str(descriptor)})
 
 
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def _repair(yes: bool, as_json: bool) -> None:
-    """Put a damaged node store aside and begin anew: this gateway is in no cluster then, and joins again."""
+    """Reset a damaged node store.
+
+    The damaged file is kept. This gateway is then no longer in a cluster and must join again.
+    """
     if not yes and not as_json and sys.stdin.isatty():
-        say(_("This gateway forgets its cluster, its keys and its events. The file is kept, and so is the database."))
-        click.confirm(_("Begin anew?"), abort=True)
+        say(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
+        click.confirm(_("Reset the node store?"), abort=True)
     answer = call("repair")
     if as_json:
         return print_json(answer)
-    say(_("The damaged file is kept as %(path)s. The agent starts anew.", path=answer["kept"]))
-    return say(_("On the other gateway: flask cluster replace. Then join here with the code that it prints."))
+    say(_("The damaged file is kept as %(path)s. The agent is restarting.", path=answer["kept"]))
+    return say(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
 
 
 command(_repair, _agent)
@@ -132,7 +139,7 @@ command(_repair, _agent)
 
 @cluster.command("hooks", cls=Command, hidden=True)
 def _hooks() -> None:
-    """Call this app's hooks when the agent says so."""
+    """Call this app's hooks on the agent's request."""
     descriptor = os.environ.pop(RUNNER_FD, "")
     if not descriptor.isdigit():
         sys.exit("This process is started by the agent.")

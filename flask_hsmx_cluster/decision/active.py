@@ -32,13 +32,14 @@ ANNOUNCE_AGAIN_S = (1.1, 5.0)
 #: Minimum interval per port between announcements against a peer that answers too, s (hard case ``announcements``).
 DOUBLE_ANNOUNCE_S = 10.0
 
+#: Why a gateway handed its role over. Reasons are shown long after the event, so they are in the past tense.
 GRANTED_WORDS = {
-    HandoverReason.REQUEST: "an operator asked for a fail-over",
-    HandoverReason.HEALTH: "the passive gateway was healthier",
-    HandoverReason.STOP: "the active gateway's agent was stopped",
-    HandoverReason.MAINTENANCE: "the active gateway went into maintenance",
-    HandoverReason.PREFERRED: "the preferred gateway has been well for long enough",
-    HandoverReason.RESTART: "the active gateway's agent was restarted",
+    HandoverReason.REQUEST: Sentence("an operator requested a failover"),
+    HandoverReason.HEALTH: Sentence("the other gateway was healthier"),
+    HandoverReason.STOP: Sentence("its agent was stopped"),
+    HandoverReason.MAINTENANCE: Sentence("it went into maintenance"),
+    HandoverReason.PREFERRED: Sentence("the preferred gateway had been healthy for long enough"),
+    HandoverReason.RESTART: Sentence("its agent was restarted"),
 }
 
 
@@ -82,18 +83,9 @@ class Active:
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
             core.takeover.hand_over(GRANTED_WORDS[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
-            reason = (
-                tables.why_not_ready(
-                    handover.motive,
-                    beat.causes,
-                    frozenset(core.health.causes),
-                    beat.listening,
-                    beat.maintenance,
-                    beat.role,
-                    any(port.carrier for port in beat.ports),
-                )
-                or "it refused"
-            )
+            reason = (tables.why_not_ready(handover.motive, beat.causes, frozenset(core.health.causes), beat.listening,
+                                           beat.maintenance, beat.role, any(port.carrier for port in beat.ports))
+                      or Sentence("it refused"))
             self.end_handover(False,
                               Sentence("%(peer)s cannot take over: %(reason)s",
                                        peer=core.plan.peer_name, reason=reason))
@@ -101,8 +93,7 @@ class Active:
             core.peer_lost = True
             core.served_since = core.now
             if beat.motive is HandoverReason.RESTART:
-                core.note("peer_restarts", "info",
-                          Sentence("%(peer)s's agent is being restarted", peer=core.plan.peer_name))
+                core.note("peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name))
             else:
                 core.note("peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name))
         else:
@@ -112,7 +103,7 @@ class Active:
         core = self.core
         timing = core.plan.timing
         if core.lapsed(core.now):
-            core.step_down("its lease lapsed", Phase.LISTENING)
+            core.step_down(Sentence("its lease expired"), Phase.LISTENING)
             core.passive.listen_until = core.now + timing.lease_s / 2
             return
         if core.now >= self.next_renew:
@@ -129,7 +120,8 @@ class Active:
         ):
             core.peer_lost = True
             core.served_since = core.now
-            core.note("peer_lost", "warning", Sentence("%(peer)s is not heard any more", peer=core.plan.peer_name),
+            core.note("peer_lost", "warning",
+                      Sentence("Heartbeats from %(peer)s have stopped", peer=core.plan.peer_name),
                       (core.silence_words(), *core.arbiter.in_words()))
 
     def renew_before_beat(self) -> None:
@@ -169,9 +161,10 @@ class Active:
             return  # that step has its own timeout
         most_s = MAX_HANDOVER_S + (MAX_YIELD_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > most_s:
-            asked = "say that it waits" if handover.motive is HandoverReason.RESTART else "take over"
-            self.end_handover(False,
-                              Sentence("%(peer)s did not %(asked)s in time", peer=core.plan.peer_name, asked=asked))
+            text = (Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)
+                    if handover.motive is HandoverReason.RESTART
+                    else Sentence("%(peer)s did not take over in time", peer=core.plan.peer_name))
+            self.end_handover(False, text)
         elif not core.restart.agreed:
             core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
@@ -199,15 +192,10 @@ class Active:
             core.preference.granted()
         else:
             core.brake.release(causes)
-        core.step_down(
-            GRANTED_WORDS[handover.motive],
-            Phase.FOLLOWING,
-            evidence=(
-                Sentence("%(peer)s said that it is ready", peer=core.plan.peer_name),
-                *((tables.in_words(causes, core.plan),) if causes else ()),
-            ),
-            keep_handover=True,
-        )
+        core.step_down(GRANTED_WORDS[handover.motive], Phase.FOLLOWING,
+                       evidence=(Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
+                                 *((tables.in_words(causes, core.plan),) if causes else ())),
+                       keep_handover=True)
         core.passive.yield_until = core.now + YIELD_S
         core.do(Send(MessageType.GRANT, motive=handover.motive))
 
@@ -284,26 +272,29 @@ class Active:
         core = self.core
         mine = Standing(core.served(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node)
         theirs = Standing.of(beat, core.plan.peer)
-        evidence = (
-            Sentence("terms: %(term)s here, %(beat)s there", term=core.term, beat=beat.term),
-            Sentence("served clients meanwhile: %(served)s here, %(theirs)s there",
-                     served="yes" if mine.served else "no", theirs="yes" if theirs.served else "no"),
-        )
+        evidence = (Sentence("terms: %(term)s on this gateway, %(theirs)s on %(peer)s", theirs=beat.term,
+                             peer=core.plan.peer_name, term=core.term),
+                    Sentence("served guests in the meantime: this gateway %(served)s, %(peer)s %(theirs)s",
+                             served=Sentence("yes") if mine.served else Sentence("no"), peer=core.plan.peer_name,
+                             theirs=Sentence("yes") if theirs.served else Sentence("no")))
         if tables.both_active_winner(mine, theirs) == core.plan.node:
             if core.now - self._both_noted > 1.0:
-                core.note("both_active", "critical", "Both gateways were active; this one stays", evidence)
+                core.note("both_active", "critical",
+                          Sentence("Both gateways were active (split-brain). This gateway stays active"), evidence)
                 core.do(Announce())
                 self.announce_at = [core.now + delay for delay in ANNOUNCE_AGAIN_S]
             self._both_noted = core.now
             core.send(MessageType.BEAT)
         else:
-            core.step_down("both gateways were active, and the other one stays", Phase.FOLLOWING, evidence)
+            core.step_down(Sentence("both gateways were active (split-brain), and %(peer)s had priority",
+                                    peer=core.plan.peer_name),
+                           Phase.FOLLOWING, evidence)
 
     def peer_holds_too(self, port: PortEvidence) -> None:
         """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
-            core.step_down(Sentence("%(peer)s still answers on %(port)s, and this gateway had claimed without proof",
+            core.step_down(Sentence("%(peer)s still answered on %(port)s after an unconfirmed takeover",
                                     peer=core.plan.peer_name, port=port.port),
                            Phase.HOLDING)
             core.passive.begin_hold()
@@ -312,27 +303,31 @@ class Active:
         ):
             port.conflict_announced_at = core.now
             core.note("double", "critical",
-                      Sentence("%(peer)s answers on %(port)s too", peer=core.plan.peer_name, port=port.port))
+                      Sentence("%(peer)s also answers for the virtual IP on %(port)s", peer=core.plan.peer_name,
+                               port=port.port))
             core.do(Announce())
 
     def failover(self, event: FailoverRequested) -> None:
         core = self.core
         if core.role is not Role.ACTIVE:
-            core.do(HandoverEnded(False, "This gateway is not active", 0.0))
+            core.do(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
         elif not core.peer_fresh():
             core.do(HandoverEnded(False,
-                                  Sentence("%(peer)s does not answer", peer=core.plan.peer_name or "The other gateway"),
+                                  Sentence("%(peer)s does not answer",
+                                           peer=core.plan.peer_name or Sentence("The other gateway")),
                                   0.0))
         elif self.handover is not None:
-            core.do(HandoverEnded(False, "A hand-over is under way already", 0.0))
+            core.do(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
         elif core.renewed_at is None:
-            core.do(HandoverEnded(False, "This gateway has just become active, and is taking the addresses", 0.0))
+            core.do(HandoverEnded(False,
+                                  Sentence("This gateway has just become active and is still adding the virtual IPs"),
+                                  0.0))
         elif (
             event.motive is not HandoverReason.STOP
             and (dead := core.lan.peer_dead_ports())
             and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
         ):
-            why = Sentence("others are heard on %(dead)s, and it is not: guests could not reach it there",
+            why = Sentence("guests could not reach it on %(dead)s, where other hosts are seen but it is not",
                            dead=", ".join(dead))
             core.do(HandoverEnded(False,
                                   Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why),
@@ -346,7 +341,7 @@ class Active:
             return
         if core.lapsed(event.at):
             # The renewal re-created a lapsed address: release it at once, and listen (hard case ``stalls``).
-            core.step_down("its lease had lapsed before it was renewed", Phase.LISTENING)
+            core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
             core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
         elif core.arbiter.outlived():
             core.arbiter.give_up()
@@ -362,7 +357,8 @@ class Active:
         core = self.core
         if core.role is Role.ACTIVE:
             core.health.report(REFUSED, True, core.now)
-            core.step_down(Sentence("the kernel refused the addresses: %(reason)s", reason=event.reason), Phase.WAITING)
+            core.step_down(Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason),
+                           Phase.WAITING)
             core.passive.wait_until = core.now + YIELD_S
             # By then the peer has noticed, and has claimed if it can.
             core.passive.yield_until = core.now + YIELD_S + 4 * core.plan.timing.interval_s

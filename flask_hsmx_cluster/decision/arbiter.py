@@ -1,6 +1,6 @@
 """The optional arbiter: a gateway that does not hear its peer asks it for permission to serve.
 
-Gateways that hear each other never ask. :mod:`.tables` interprets the replies; docs/arbiter.md explains the safety.
+Gateways that hear each other never ask. :mod:`.tables` interprets the replies; docs/guarantees.md has the limits.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class Arbiter:
         """Return the last reply as evidence for the event log."""
         if self.use is ArbiterUse.NONE or self.word is None:
             return ()
-        return (tables.WORD_WORDS[self.word].format(peer=self.core.plan.peer_name),)
+        return (tables.reply_in_words(self.word, self.core.plan.peer_name),)
 
     # Events ------ ------------------------------------------------------------------------------------------
 
@@ -173,16 +173,17 @@ class Arbiter:
             return
         allowed = self.consents()
         if self.word is ArbiterReply.DENIED and allowed is False:
-            core.step_down(Sentence("the arbiter has given the role to %(peer)s", peer=core.plan.peer_name),
-                           Phase.WAITING, (core.silence_words(), *self.in_words()))  # fmt: skip
+            core.step_down(Sentence("the arbiter chose %(peer)s", peer=core.plan.peer_name), Phase.WAITING,
+                           (core.silence_words(), *self.in_words()))
         elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
             self.give_up()
 
     def give_up(self) -> None:
         """Stop serving for want of a proof."""
-        unproven = Sentence("no proof for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
-        self.core.step_down("neither the other gateway nor the arbiter has confirmed it", Phase.WAITING,
-                            (self.core.silence_words(), unproven, *self.in_words()))  # fmt: skip
+        unproven = Sentence("no confirmation for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
+        self.core.step_down(Sentence("neither %(peer)s nor the arbiter confirmed its role",
+                                     peer=self.core.plan.peer_name),
+                            Phase.WAITING, (self.core.silence_words(), unproven, *self.in_words()))
 
     def _unproven_s(self) -> float:
         return self.core.now - self._proven_at()
@@ -212,9 +213,9 @@ class Arbiter:
         core = self.core
         granted = self.word is ArbiterReply.GRANTED
         goes_on = granted or self.use is not ArbiterUse.REQUIRED
-        core.note(
-            "arbiter",
-            "info" if granted else "warning",
-            "The arbiter answers again" if granted else "The arbiter does not answer any more",
-            (core.silence_words(), "this gateway goes on" if goes_on else "this gateway may not go on for long"),
-        )
+        core.note("arbiter", "info" if granted else "warning",
+                  Sentence("The arbiter answers again") if granted else Sentence("The arbiter has stopped answering"),
+                  (core.silence_words(),
+                   Sentence("this gateway stays active")
+                   if goes_on
+                   else Sentence("this gateway will soon have to stop serving")))

@@ -113,8 +113,8 @@ class Bound:
 
 def message(site: Site, times: int = 1) -> Step:
     one_s = site.message_s + site.late_s
-    return Step("message" if times == 1 else f"{times} messages", "each: its way, and the machine that acts on it",
-                times * one_s)  # fmt: skip
+    return Step("message" if times == 1 else f"{times} messages", "each: transit time plus processing time",
+                times * one_s)
 
 
 def said_again(offered: bool) -> Step:
@@ -124,7 +124,7 @@ def said_again(offered: bool) -> Step:
     """
     grant_s = HANDOVER_REPEAT_S / 2
     formula = "20 ms for an offer, 10 ms for a grant that was overtaken by a later message"
-    return Step("said again", formula, HANDOVER_REPEAT_S + grant_s if offered else grant_s)
+    return Step("repeated message", formula, HANDOVER_REPEAT_S + grant_s if offered else grant_s)
 
 
 def silence(site: Site) -> Step:
@@ -132,7 +132,7 @@ def silence(site: Site) -> Step:
 
 
 def carrier(site: Site) -> Step:
-    return Step("carrier", "the kernel tells that it is gone", site.carrier_s)
+    return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
 
 
 def tail_s(site: Site) -> float:
@@ -147,19 +147,19 @@ def burst_s(site: Site) -> float:
 
 
 def burst(site: Site) -> Step:
-    return Step("burst", "(ping pongs − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", burst_s(site))
+    return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", burst_s(site))
 
 
 def ready(site: Site) -> tuple[Step, ...]:
     """The timeouts before the addresses are claimed."""
     data = Step("database", "at most 100 ms until it is writable", MAX_PROMOTE_S)
-    services = Step("services that come first", "at most 1 s, or half a lease", site.services_s)
+    services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
 
 def given_up(site: Site) -> tuple[Step, ...]:
     """The timeouts of a handover before the addresses are released."""
-    services = Step("services that end first", "at most 1 s, or half a lease", site.services_s)
+    services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
     data = Step("last writes", "at most 200 ms until they are confirmed", MAX_YIELD_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
@@ -172,18 +172,18 @@ def unanswered(site: Site) -> Step:
         + max(timing.burst_probes - 2, 0) * (timing.burst_spacing_s + site.late_s)
         + 2 * (tail_s(site) + site.late_s)
     )
-    formula = "75 ms + (ping pongs − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
-    return Step("questions after the lease", formula, seconds)
+    formula = "75 ms + (failed probes − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
+    return Step("probes after the lease", formula, seconds)
 
 
 def unseen(site: Site) -> Step:
     seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
-    return Step("questions in vain", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
+    return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
 def unseen_alive(site: Site) -> Step:
     seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
-    return Step("questions in vain, while heartbeats come", "21 × 0.5 s", seconds)
+    return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
 
 
 def heartbeats(site: Site, times: int, why: str) -> Step:
@@ -207,20 +207,13 @@ def _power_off_direct(site: Site) -> Bound:
 
 def _power_blink(site: Site) -> Bound:
     """The rebooted gateway listens. Its peer probes the addresses and claims first."""
-    none = (
-        message(site),
-        silence(site),
-        burst(site),
-        heartbeats(site, 4, "learning of each other"),
-        burst(site),
-        *ready(site),
-    )
+    none = (message(site), silence(site), burst(site), heartbeats(site, 4, "peer discovery"), burst(site), *ready(site))
     return Bound(Fault.POWER_BLINK, (), none)
 
 
 def _power_off_after_stall(site: Site) -> Bound:
     patience_s = max(site.timing.lease_s, silence(site).seconds + burst_s(site))
-    patience = Step("patience", "1.25 × the stall that was seen, at most the lease", patience_s)
+    patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
     return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message(site), patience, *ready(site)))
 
 
@@ -231,14 +224,10 @@ def _agent_dead(site: Site) -> Bound:
 def _agent_thawed(site: Site) -> Bound:
     """The thawed gateway releases and listens. Its peer hears it again and waits."""
     timing = site.timing
-    none = (
-        unanswered(site),
-        Step("listening again", "the longer of half a lease and 3 heartbeats",
-             max(timing.lease_s / 2, 3 * timing.interval_s)),
-        heartbeats(site, 4, "learning of each other"),
-        message(site, 2),
-        *ready(site),
-    )  # fmt: skip
+    none = (unanswered(site),
+            Step("listening again", "the longer of half a lease and 3 heartbeats",
+                 max(timing.lease_s / 2, 3 * timing.interval_s)),
+            heartbeats(site, 4, "peer discovery"), message(site, 2), *ready(site))
     return Bound(Fault.AGENT_THAWED, (), none)
 
 
@@ -248,7 +237,7 @@ def _pause(site: Site) -> Bound:
 
 def _both_notice(site: Site) -> tuple[Step, ...]:
     """Two gateways that are active and hear each other: one steps down at the peer's next message."""
-    return (heartbeats(site, 1, "until one says something"), message(site, 2))
+    return (heartbeats(site, 1, "next heartbeat"), message(site, 2))
 
 
 def _handed_over(site: Site) -> tuple[Step, ...]:
@@ -261,12 +250,12 @@ def _lan_cable(site: Site) -> Bound:
 
 
 def _dead_lan(site: Site) -> Bound:
-    reported = heartbeats(site, 2, "told and acted on")
+    reported = heartbeats(site, 2, "report and reaction")
     return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), reported, *_handed_over(site)))
 
 
 def _deaf_lan(site: Site) -> Bound:
-    reported = heartbeats(site, 2, "told and acted on")
+    reported = heartbeats(site, 2, "report and reaction")
     return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(site), reported, *_handed_over(site)))
 
 
@@ -280,12 +269,8 @@ def _nothing(fault: Fault) -> Callable[[Site], Bound]:
 
 
 def _boot_together(site: Site) -> Bound:
-    none = (
-        Step("listening", "boot hold", site.timing.boot_hold_s),
-        heartbeats(site, 4, "learning of each other"),
-        message(site, 2),
-        *ready(site),
-    )
+    none = (Step("listening", "start-up delay", site.timing.boot_hold_s), heartbeats(site, 4, "peer discovery"),
+            message(site, 2), *ready(site))
     return Bound(Fault.BOOT_TOGETHER, (message(site, 2),), none)
 
 
@@ -295,25 +280,24 @@ def _boot_alone(site: Site) -> Bound:
     again_s = max(timing.lease_s / 4, timing.burst_probes / WAIT_PROBES_PER_S) + min(
         timing.interval_s, PROBE_INTERVAL_S
     )
-    none = (
-        Step("listening alone", "boot hold, or 3 leases if that is longer and no guest is heard", listen_s),
-        Step("the next try", "the longer of a quarter of the lease and ping pongs ÷ 5 s, and a heartbeat", again_s),
-        burst(site),
-        *ready(site),
-    )
+    none = (Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen",
+                 listen_s),
+            Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat",
+                 again_s),
+            burst(site), *ready(site))
     return Bound(Fault.BOOT_ALONE, (), none)
 
 
 def _take_over(site: Site) -> Bound:
-    return Bound(Fault.TAKE_OVER, (as_long_as_it_lasts("until they hear each other, both serve"),), ())
+    return Bound(Fault.TAKE_OVER, (as_long_as_it_lasts("both serve until contact is restored"),), ())
 
 
 def _silenced(site: Site) -> Bound:
-    return Bound(Fault.SILENCED, (as_long_as_it_lasts("two leases after the last heartbeat, both serve"),), ())
+    return Bound(Fault.SILENCED, (as_long_as_it_lasts("both serve from two leases after the last heartbeat"),), ())
 
 
 def _isolation(site: Site) -> Bound:
-    return Bound(Fault.ISOLATION, (as_long_as_it_lasts("each is alone for all that it can tell: both serve"),), ())
+    return Bound(Fault.ISOLATION, (as_long_as_it_lasts("both serve, because each appears dead to the other"),), ())
 
 
 def _healed(site: Site) -> Bound:
@@ -360,7 +344,7 @@ def bound(fault: Fault, site: Site) -> Bound:
         return found
     answer = Step("the arbiter's answer", "at most 1 s", MAX_ANSWER_S)
     formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
-    proof = Step("the other one's last proof", formula, site.timing.give_up_s)
+    proof = Step("the other gateway's last confirmation", formula, site.timing.give_up_s)
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
         return replace(found, none=(*found.none, answer, *((proof,) if required else ())))

@@ -104,9 +104,9 @@ class Core:
         self.alike = {self.plan.revision}
         self.replan(self.plan, self.began)
         if self.start.claim:
-            self.claim("this gateway has just created the cluster", ())
+            self.claim(Sentence("it created the cluster"), ())
         elif self.start.adopt is not None:
-            self.passive.begin_burst("the agent was restarted while its addresses are still leased")
+            self.passive.begin_burst(Sentence("its agent was restarted while the virtual IPs were still leased"))
 
     # Called by the agent - -------------------------------------------------------------------------------
 
@@ -244,16 +244,12 @@ class Core:
         self.now = max(self.now, now)
         timing = self.plan.timing
         self.passive.burst = self.passive.hold = self.passive.granted = None
-        self.active.end_handover(False, "This gateway's agent stood still during the hand-over")
-        self.note(
-            "late",
-            "warning",
-            Sentence("This gateway's agent stood still for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
-            ("it trusts none of its timers and listens first",),
-        )
+        self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
+        self.note("late", "warning", Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
+                  (Sentence("the agent resets its timers and waits for heartbeats before it acts"),))
         if self.role is Role.ACTIVE:
             if self.renewed_at is None or self.lapsed(now):
-                self.step_down("its lease lapsed while its agent stood still", Phase.LISTENING)
+                self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
                 self.passive.listen_until = now + max(3 * timing.interval_s, timing.lease_s / 2)
         else:
             self.phase = Phase.LISTENING
@@ -340,7 +336,8 @@ class Core:
         if self.peer_lost:
             self.peer_lost = False
             self.note("peer_back", "info",
-                      Sentence("%(peer)s is heard again on %(path)s", peer=self.plan.peer_name, path=event.path))
+                      Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=self.plan.peer_name,
+                               path=event.path))
             if self.role is Role.ACTIVE:
                 self.do(Announce())  # every regained contact is announced (keepalived #166)
         if self.restart.heard(beat):
@@ -373,15 +370,10 @@ class Core:
     def _clone_heard(self, event: events.CloneHeard) -> None:
         first, self._clone_at = not self.clone_near(), self.now
         if first:
-            self.note(
-                "clone_alive",
-                "critical",
-                "Another machine with this gateway's identity is alive",
-                (
-                    Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
-                    "this gateway claims nothing while it is heard; an active one goes on",
-                ),
-            )
+            self.note("clone_alive", "critical", Sentence("Another machine with this gateway's identity is running"),
+                      (Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
+                       Sentence("this gateway does not take over while the clone is running; if it is already active, "
+                                "it stays active")))
 
     def clone_near(self) -> bool:
         """Return whether a clone was recently proven alive. It could claim at the same time."""
@@ -390,7 +382,8 @@ class Core:
     def _maintenance_set(self, event: events.MaintenanceSet) -> None:
         if self.maintenance != event.on:
             self.maintenance = event.on
-            self.note("maintenance", "info", "Maintenance has begun" if event.on else "Maintenance has ended")
+            self.note("maintenance", "info",
+                      Sentence("Maintenance started") if event.on else Sentence("Maintenance ended"))
             self.send(MessageType.BEAT)
 
     # Used by the roles ----------------------------------------------------------------------------------
@@ -449,15 +442,14 @@ class Core:
         self.note("active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence)
         if not self.terms.on_disk(term):
             self.note("term_not_on_disk", "critical",
-                      Sentence("Term %(term)s could not be written to disk beforehand", term=term))
+                      Sentence("Term %(term)s could not be reserved on disk before the takeover", term=term))
         self.terms.watch(term)
 
     def _refuse_claim(self) -> None:
         """Stay passive when the term counter is exhausted: a reused term could override a later one."""
-        self.note(
-            "terms_used_up", "critical", "This gateway cannot become active: the numbers of reigns are used up",
-            ("take both gateways out of the cluster and form it anew: the numbers begin anew then",),
-        )  # fmt: skip
+        self.note("terms_used_up", "critical",
+                  Sentence("This gateway cannot become active: the term counter is exhausted"),
+                  (Sentence("remove both gateways from the cluster and create it again to reset the counter"),))
         self.phase = Phase.WAITING
         self.passive.burst = self.passive.hold = self.passive.granted = None
         self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_AGAIN_S
@@ -472,7 +464,7 @@ class Core:
         for port in self.ports.values():
             port.forget_peer()
         self.arbiter.forget_peer()
-        self.active.end_handover(False, "The other gateway has left the cluster")
+        self.active.end_handover(False, Sentence("The other gateway has left the cluster"))
         self.passive.forget_peer()
 
     def _keep_step(self) -> None:
@@ -537,8 +529,8 @@ class Core:
 
     def silence_words(self) -> str:
         if self.peer_at is None:
-            return "it was never heard"
-        return f"silent on all paths for {(self.now - self.peer_at) * 1000:.0f} ms"
+            return Sentence("no heartbeat had ever arrived")
+        return Sentence("no heartbeat on any path for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
 
     def send(self, kind: MessageType) -> None:
         self.do(Send(kind))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..sentence import Sentence
 from . import tables
 from .model import NEVER, HandoverReason, Role
 
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
 HELD_S = 24 * 3600.0
 #: The delay is not doubled beyond this, s.
 MAX_DELAY_S = 24 * 3600.0
+#: Lasting reasons against a failback. They are looked up with each heartbeat, so they are built once.
+REQUESTED = Sentence("an operator requested the last failover")
+IN_MAINTENANCE = Sentence("a gateway is in maintenance")
 
 
 class Failback:
@@ -55,19 +59,20 @@ class Failback:
         """Return why the timer is not running; "" if it does."""
         core, peer = self.core, self.core.peer
         if self.asked:
-            return "an operator asked for this gateway"
+            return REQUESTED
         if self.blocked:
             return self.blocked
         if core.maintenance or (peer is not None and peer.maintenance):
-            return "a gateway is in maintenance"
+            return IN_MAINTENANCE
         if peer is None or core.peer_lost or not core.peer_fresh():
-            return f"{core.plan.peer_name} is not heard"
+            return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
         if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
-            return "the roles are not settled"
+            return Sentence("the roles are still changing")
         if causes := core.lan.peer_causes():
-            return f"{core.plan.peer_name} is not healthy: {tables.in_words(causes, core.plan)}"
+            return Sentence("%(peer)s is not healthy: %(causes)s", peer=core.plan.peer_name,
+                            causes=tables.in_words(causes, core.plan))
         if core.plan.data and not (core.data.confirms() if core.plan.synchronous else core.data.caught_up):
-            return f"{core.plan.peer_name} does not have every write"
+            return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
         return ""
 
     def step(self) -> None:

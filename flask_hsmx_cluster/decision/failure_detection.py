@@ -65,7 +65,7 @@ class Lan:
         if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
             core.arbiter.carrier_lost()
             if core.phase is Phase.FOLLOWING and core.passive.burst is None:
-                core.passive.begin_burst(f"the carrier of {event.port} is gone", sure=True)
+                core.passive.begin_burst(Sentence("%(port)s lost its carrier", port=event.port), sure=True)
 
     def address_seen(self, event: AddressSeen) -> None:
         """Handle an answer for a virtual IP, from the peer or a foreign device."""
@@ -102,9 +102,10 @@ class Lan:
             del port.unsigned[mac]
             if not port.conflict(core.now):
                 core.note("conflict", "critical",
-                          Sentence("Another device (%(mac)s) uses %(address)s on %(port)s",
-                                   mac=mac.hex(":"), address=address, port=port.port),
-                          ("its MAC is neither gateway's: it delays nothing, and is announced against",))
+                          Sentence("Another device (%(mac)s) uses %(address)s on %(port)s", mac=mac.hex(":"),
+                                   address=address, port=port.port),
+                          (Sentence("the MAC address belongs to neither gateway; it delays no failover, and the active "
+                                    "gateway announces the address again"),))
             port.conflict_at, port.conflict_mac = core.now, mac
 
     def stranger(self, event: StrangerSeen) -> None:
@@ -206,18 +207,8 @@ class Stalls:
         self.at = core.now
         if silent_s > self.longest_s:
             self.longest_s = silent_s
-            core.note(
-                "stall",
-                "warning",
-                Sentence(
-                    "%(peer)s's machine stood still for %(ms)s ms",
-                    peer=core.plan.peer_name,
-                    ms=f"{silent_s * 1000:.0f}",
-                ),
-                (
-                    Sentence(
-                        "from now on it must be silent for %(ms)s ms before it counts as gone",
-                        ms=f"{self.dead_time_s() * 1000:.0f}",
-                    ),
-                ),
-            )
+            core.note("stall", "warning",
+                      Sentence("%(peer)s's machine stalled for %(ms)s ms", peer=core.plan.peer_name,
+                               ms=f"{silent_s * 1000:.0f}"),
+                      (Sentence("a takeover now requires %(ms)s ms without heartbeats",
+                                ms=f"{self.dead_time_s() * 1000:.0f}"),))

@@ -24,9 +24,9 @@ MAX_KEEP_S = 0.3
 #: Longest time from offer to shutdown notice, s. A peer that misses the notice waits this much longer.
 OFFER_MARGIN_S = 2.0
 #: The refusal if neither the peer nor a required arbiter confirms this gateway.
-UNPROVEN = "The arbiter has not said lately that this gateway may serve"
+UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
-GOODBYES = 3
+SHUTDOWN_NOTICES = 3
 
 
 def reported_lease_s(beat: Heartbeat) -> float:
@@ -59,12 +59,14 @@ class Restart:
         core = self.core
         if core.role is not Role.ACTIVE:
             self.within_s = event.within_s
-            self._say_goodbye()
+            self._send_shutdown_notice()
             core.do(HandoverEnded(True, "", 0.0))
         elif core.active.handover is not None:
-            core.do(HandoverEnded(False, "A hand-over is under way already", 0.0))
+            core.do(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
         elif core.renewed_at is None:
-            core.do(HandoverEnded(False, "This gateway has just become active, and is taking the addresses", 0.0))
+            core.do(HandoverEnded(False,
+                                  Sentence("This gateway has just become active and is still adding the virtual IPs"),
+                                  0.0))
         elif not core.plan.peer or core.peer_fresh():
             self.within_s = event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
@@ -93,10 +95,9 @@ class Restart:
         if self.timeout_at == NEVER:
             return
         if not event.ok:
-            self.core.note(
-                "data_not_kept", "warning", "The database refuses writes until this gateway's agent is back",
-                ("it did not extend the right to write",),
-            )  # fmt: skip
+            self.core.note("data_not_kept", "warning",
+                           Sentence("The database refuses writes until this gateway's agent is back"),
+                           (Sentence("the database did not extend the write lease"),))
         self._extend()
 
     def _extend(self) -> None:
@@ -113,13 +114,13 @@ class Restart:
         if not self._extending:
             return
         core.note("restart", "info",
-                  Sentence("This gateway's agent is restarted; its addresses stay for %(seconds)s s",
+                  Sentence("This gateway's agent is restarting. The virtual IPs stay for %(seconds)s s",
                            seconds=f"{self.within_s:.0f}"))
-        self._say_goodbye()
+        self._send_shutdown_notice()
         core.active.end_handover(True, "")
 
-    def _say_goodbye(self) -> None:
-        for _ in range(GOODBYES):
+    def _send_shutdown_notice(self) -> None:
+        for _ in range(SHUTDOWN_NOTICES):
             self.core.do(Send(MessageType.BYE, motive=HandoverReason.RESTART))
         self.over = True
 
@@ -159,17 +160,9 @@ class Restart:
             return False
         core.passive.peer_lease_until = self.peer_until  # the offer's was longer
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
-            core.note(
-                "peer_restarts",
-                "info",
-                Sentence("%(peer)s's agent is being restarted", peer=core.plan.peer_name),
-                (
-                    Sentence(
-                        "its addresses stay where they are for up to %(seconds)s s",
-                        seconds=f"{self.peer_until - core.now:.0f}",
-                    ),
-                ),
-            )
+            core.note("peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
+                      (Sentence("it keeps the virtual IPs for up to %(seconds)s s",
+                                seconds=f"{self.peer_until - core.now:.0f}"),))
             core.passive.burst = None
             core.passive.begin_hold()
         return True

@@ -10,12 +10,14 @@ from enum import IntEnum
 from functools import cached_property
 from typing import NamedTuple, Protocol
 
+from ..sentence import Sentence
+
 #: A renewal may reach the kernel so much later than it was decided, s.
 RENEWAL_LATE_S = 0.15
 #: A time that never comes, s.
 NEVER = float("inf")
 #: Why a gateway is passive until it has heard anything.
-JUST_STARTED = "has just started"
+JUST_STARTED = Sentence("has just started")
 
 
 def kernel_late_s(lease_s: float) -> float:

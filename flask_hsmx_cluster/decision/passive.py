@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..sentence import Sentence
 from . import tables
-from .active import GRANTED_WORDS, MAX_HANDOVER_S
+from .active import MAX_HANDOVER_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
 from .model import (
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: Interval of the regular probes of the virtual IPs, s (hard case ``dead_lan``).
 PROBE_INTERVAL_S = 0.5
 #: Probe interval in a hold, s. ARP inspection disables a port at 15 packets a second (hard case ``announcements``). The
-#: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/deciding.md).
+#: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/how-it-works.md).
 HOLD_PROBE_INTERVAL_S = 0.5
 #: Probe rate while waiting. Each probe is one frame per address.
 WAIT_PROBES_PER_S = 5
@@ -53,8 +53,8 @@ TIE_TIMEOUT_S = 2.0
 ANSWERS_STALE_S = 0.1
 #: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
 ARP_ALONE_LEASES = 2
-FORGEABLE = "the address answered for two leases without one authenticated sign of life"
-CLONE_WORDS = "another machine with this gateway's identity is alive and could claim as well"
+FORGEABLE = Sentence("the virtual IP answered for two leases, but no authenticated heartbeat arrived")
+CLONE_WORDS = Sentence("another machine with this gateway's identity is running and could also take over")
 
 
 @dataclass
@@ -154,14 +154,14 @@ class Passive:
             if core.phase not in (Phase.LISTENING, Phase.FOLLOWING):
                 core.phase = Phase.FOLLOWING
             if core.why == JUST_STARTED:
-                core.why = f"{core.plan.peer_name} was active already"
+                core.why = Sentence("%(peer)s was already active", peer=core.plan.peer_name)
         if beat.kind is MessageType.OFFER:
             self._answer_offer(beat)
         elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
             self.ready_until = -NEVER
             self.granted = beat  # used after all input is read: the peer may have withdrawn it
         elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
-            self.begin_burst(f"{core.plan.peer_name} said that its agent stops", sure=True)
+            self.begin_burst(Sentence("it announced that its agent was stopping"), sure=True)
 
     def _take(self, grant: Heartbeat) -> None:
         core = self.core
@@ -170,17 +170,13 @@ class Passive:
             core.brake.moved(core.now, grant.causes)
         elif grant.motive is not HandoverReason.PREFERRED:
             core.brake.release(grant.causes)
-        core.claim(
-            GRANTED_WORDS[grant.motive],
-            (
-                Sentence("%(peer)s released the addresses and passed term %(term)s",
-                         peer=core.plan.peer_name, term=grant.term),
-                *((Sentence("its health: %(causes)s",
-                            causes=tables.in_words(grant.causes, core.plan)),) if grant.causes else ()),
-            ),
-            released=True,
-            motive=grant.motive,
-        )
+        core.claim(tables.granted_in_words(grant, core.plan),
+                   (Sentence("%(peer)s released the virtual IPs and ended term %(term)s", peer=core.plan.peer_name,
+                             term=grant.term),
+                    *((Sentence("its faults: %(causes)s", causes=tables.in_words(grant.causes, core.plan)),)
+                      if grant.causes
+                      else ())),
+                   released=True, motive=grant.motive)
 
     def _answer_offer(self, beat: Heartbeat) -> None:
         core = self.core
@@ -197,9 +193,9 @@ class Passive:
             any(port.carrier for port in core.ports.values()),
         )
         if core.clone_near():
-            reason = "another machine uses its identity"
+            reason = Sentence("another machine uses its identity")
         elif core.terms.used_up():
-            reason = "the numbers of reigns are used up"
+            reason = Sentence("the term counter is exhausted")
         if not reason:
             self.ready_until = core.now + MAX_HANDOVER_S
         core.do(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
@@ -224,7 +220,7 @@ class Passive:
                 return
             core.phase, self.settled = Phase.FOLLOWING, True
             if not core.peer_fresh():
-                self.begin_burst("the boot hold is over and nobody is heard")
+                self.begin_burst(Sentence("no heartbeat arrived during the start-up delay"))
                 return
         if not core.peer_fresh():
             if core.phase is Phase.WAITING and core.now < self.wait_until:
@@ -255,29 +251,23 @@ class Passive:
         theirs = Standing.of(core.peer, core.plan.peer)
         if core.peer.listening:
             if core.now >= self.ask_listener_at and tables.goes_before_a_listener(mine, theirs):
-                self.begin_burst(f"{core.plan.peer_name} has just started, and listens", sure=True, heard=True)
+                self.begin_burst(Sentence("%(peer)s had restarted and was still in its start-up delay",
+                                          peer=core.plan.peer_name),
+                                 sure=True, heard=True)
             return
         winner = tables.both_passive_winner(mine, theirs)
         assert self.peer_passive_since is not None
         waited_s = core.now - self.peer_passive_since
         if winner == core.plan.node or waited_s > self.patience_s():
-            core.claim(
-                "both gateways were passive, and this one goes first"
-                if winner == core.plan.node
-                else Sentence(
-                    "both gateways were passive, and %(peer)s did not go first within %(seconds)s s",
-                    peer=core.plan.peer_name,
-                    seconds=f"{waited_s:.1f}",
-                ),
-                (
-                    Sentence(
-                        "health here: %(causes)s; there: %(theirs)s",
-                        causes=tables.in_words(mine.causes, core.plan),
-                        theirs=tables.in_words(theirs.causes, core.plan),
-                    ),
-                    Sentence("last terms: %(term)s here, %(theirs)s there", term=mine.term, theirs=theirs.term),
-                ),
-            )
+            core.claim(Sentence("both gateways were passive, and it had priority")
+                       if winner == core.plan.node
+                       else Sentence("both gateways were passive, and %(peer)s did not take over within %(seconds)s s",
+                                     peer=core.plan.peer_name, seconds=f"{waited_s:.1f}"),
+                       (Sentence("faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
+                                 causes=tables.in_words(mine.causes, core.plan),
+                                 theirs=tables.in_words(theirs.causes, core.plan)),
+                        Sentence("last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
+                                 term=mine.term, theirs=theirs.term)))
 
     def patience_s(self) -> float:
         """Return how long the loser of a tie waits for the winner to claim."""
@@ -353,33 +343,35 @@ class Passive:
             *core.arbiter.in_words(),
         )
         if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
-            core.claim(Sentence("no sign of %(peer)s for %(seconds)s s",
-                                peer=core.plan.peer_name, seconds=f"{silent_for:.1f}"),
-                       (*evidence, "gates postpone a claim, they do not forbid it"))
+            core.claim(Sentence("%(peer)s did not answer for %(seconds)s s", peer=core.plan.peer_name,
+                                seconds=f"{silent_for:.1f}"),
+                       (*evidence,
+                        Sentence("maintenance, unreachable reference addresses or an unverified interface delay a "
+                                 "takeover by three leases at most")))
         elif verdict is Verdict.CLAIM and not barred:
-            core.claim(Sentence("%(peer)s is gone: %(reason)s",
-                                peer=core.plan.peer_name or "the other gateway", reason=burst.reason)
+            core.claim(Sentence("%(peer)s stopped answering (%(reason)s)",
+                                peer=core.plan.peer_name or Sentence("the other gateway"), reason=burst.reason)
                        if core.plan.peer
-                       else "it is the only gateway of its cluster",
+                       else Sentence("it was the only gateway in the cluster"),
                        evidence)
         elif verdict is Verdict.HOLD:
             core.note("hold", "warning",
-                      Sentence("%(peer)s's heartbeats are gone, but its address answers: somebody alive holds it",
+                      Sentence("Heartbeats from %(peer)s have stopped, but the virtual IP is still in use",
                                peer=core.plan.peer_name),
                       evidence)
             self.begin_hold()
         else:
             if not self.wait_logged:
                 self.wait_logged = True
-                why = (
-                    "a clone of this gateway is heard"
-                    if clone
-                    else "the arbiter does not let this gateway serve yet"
-                    if barred
-                    else "silence proves nothing here"
-                )
+                why = (Sentence("a clone of this gateway is running")
+                       if clone
+                       else Sentence("the arbiter does not allow a takeover yet")
+                       if barred
+                       else Sentence("its failure is not confirmed yet"))
                 core.note("wait", "warning",
-                          Sentence("%(peer)s is not heard, but %(why)s", peer=core.plan.peer_name, why=why), evidence)
+                          Sentence("No heartbeats arrive from %(peer)s, but %(why)s", peer=core.plan.peer_name,
+                                   why=why),
+                          evidence)
             core.phase = Phase.WAITING
             self.wait_until = burst.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
             if core.now < core.arbiter.not_before() < self.wait_until:
@@ -404,11 +396,8 @@ class Passive:
             and core.peer_at >= burst.started
             and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
         ):
-            core.claim(
-                "the agent was restarted and its lease is still valid",
-                (Sentence("no other active gateway was heard during a burst of %(sent)s probes", sent=burst.sent),),
-                term,
-            )
+            core.claim(Sentence("its agent was restarted while its lease was still valid"),
+                       (Sentence("no other active gateway answered %(sent)s probes", sent=burst.sent),), term)
         else:
             core.takeover.release()
 
@@ -431,7 +420,8 @@ class Passive:
             return
         if core.restart.peer_gone():
             self.hold = None
-            self.begin_burst("its cables are dead and its address is silent while its agent was being restarted")
+            self.begin_burst(Sentence("its links went down and the virtual IP fell silent while its agent was "
+                                      "restarting"))
             return
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.clone_near()
@@ -442,7 +432,8 @@ class Passive:
             self.hold = None
             core.claim(
                 FORGEABLE,
-                ("an ARP answer alone can be forged: it holds for two leases at most", *core.arbiter.in_words()),
+                (Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
+                 *core.arbiter.in_words()),
             )  # not out_of_hold: a guest could undo every failover with forged answers
             return
         silent = all(port.unanswered >= questions for port in readable)
@@ -455,24 +446,16 @@ class Passive:
             since = max((port.answered_at or 0.0) for port in readable)
             self.hold = None
             restarted = core.restart.peer_until > hold.since
-            ended = "agent did not come back from its restart" if restarted else "lease ended"
-            core.claim(
-                Sentence(
-                    "%(peer)s's %(ended)s, and its address stopped answering", peer=core.plan.peer_name, ended=ended
-                ),
-                (
-                    Sentence(
-                        "heartbeats gone for %(seconds)s s", seconds=f"{core.now - (core.peer_at or core.began):.1f}"
-                    ),
-                    Sentence(
-                        "%(questions)s probes unanswered since %(ms)s ms ago",
-                        questions=questions,
-                        ms=f"{(core.now - since) * 1000:.0f}",
-                    ),
-                    *core.arbiter.in_words(),
-                ),
-                out_of_hold=True,
-            )
+            why = (Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
+                   if restarted
+                   else Sentence("%(peer)s's heartbeats stopped and its lease expired", peer=core.plan.peer_name))
+            core.claim(why,
+                       (Sentence("no heartbeat for %(seconds)s s",
+                                 seconds=f"{core.now - (core.peer_at or core.began):.1f}"),
+                        Sentence("%(questions)s probes of the virtual IP unanswered in the last %(ms)s ms",
+                                 questions=questions, ms=f"{(core.now - since) * 1000:.0f}"),
+                        *core.arbiter.in_words()),
+                       out_of_hold=True)
             return
         doubt = any(0 < port.unanswered < questions for port in readable)
         every_s = timing.burst_spacing_s if doubt else self._hold_pace_s(hold)
@@ -492,31 +475,24 @@ class Passive:
         core = self.core
         if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.clone_near():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
-            core.claim(
-                Sentence("%(by)s ended the wait for %(peer)s", by=event.by, peer=core.plan.peer_name),
-                (
-                    Sentence(
-                        "%(peer)s has not been heard for %(seconds)s s",
-                        peer=core.plan.peer_name,
-                        seconds=f"{silent_s:.1f}",
-                    ),
-                    *(
-                        Sentence(
-                            "%(name)s: its address %(value)s",
-                            name=name,
-                            value="answers" if port.unanswered == 0 else "does not answer",
-                        )
-                        for name, port in core.ports.items()
-                    ),
-                    "an operator's word: nothing shows that the other gateway has released the addresses",
-                ),
-            )
+            core.claim(Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
+                       (Sentence("no heartbeat from %(peer)s for %(seconds)s s", peer=core.plan.peer_name,
+                                 seconds=f"{silent_s:.1f}"),
+                        *(Sentence("the virtual IP answered on %(name)s", name=name)
+                          if port.unanswered == 0
+                          else Sentence("the virtual IP did not answer on %(name)s", name=name)
+                          for name, port in core.ports.items()),
+                        Sentence("forced by an operator, without proof that the other gateway had released the virtual "
+                                 "IPs")))
             core.do(HandoverEnded(True, "", 0.0))
         elif core.clone_near():
-            core.do(HandoverEnded(False,
-                                  Sentence("This gateway waits because %(clone_words)s", clone_words=CLONE_WORDS), 0.0))
+            core.do(HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_WORDS),
+                                  0.0))
         else:
-            core.do(HandoverEnded(False, "This gateway does not wait for the other one", 0.0))
+            core.do(HandoverEnded(False,
+                                  Sentence("A takeover can be forced only on a passive gateway that is past its "
+                                           "start-up delay and gets no heartbeats"),
+                                  0.0))
 
     def _hold_pace_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
@@ -549,7 +525,8 @@ class Passive:
         if self.hold:
             self.hold = None
             core.note("hold_ended", "info",
-                      Sentence("%(peer)s is heard again on %(path)s", peer=core.plan.peer_name, path=path))
+                      Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=core.plan.peer_name,
+                               path=path))
         if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
             core.phase = Phase.FOLLOWING
             core.reset_probe_counts()
@@ -559,10 +536,12 @@ class Passive:
         core = self.core
         address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
         return {
-            Reading.NO_CARRIER: f"{name} has no carrier",
-            Reading.ANSWERED: f"{address} answers on {name}",
-            Reading.SILENT: f"{address} silent on {name} for {(core.now - burst.started) * 1000:.0f} ms",
-            Reading.BLIND: f"{name} is blind: nothing was seen there that would make silence a proof",
+            Reading.NO_CARRIER: Sentence("%(name)s had no carrier", name=name),
+            Reading.ANSWERED: Sentence("%(address)s answered on %(name)s", address=address, name=name),
+            Reading.SILENT: Sentence("%(address)s did not answer on %(name)s for %(ms)s ms", address=address, name=name,
+                                     ms=f"{(core.now - burst.started) * 1000:.0f}"),
+            Reading.BLIND: Sentence("no traffic confirmed that %(name)s works, so unanswered probes there prove "
+                                    "nothing", name=name),
         }[reading]
 
     def unseen(self, port: PortEvidence) -> bool:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import Enum
 
+from ..sentence import Sentence, joined
 from .evidence import Reading
 from .model import REFUSED, WEIGHTS, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, Plan, Role, Term
 
@@ -67,11 +68,13 @@ def may_serve_alone(word: ArbiterReply, required: bool) -> bool:
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
 
-WORD_WORDS: Mapping[ArbiterReply, str] = {
-    ArbiterReply.GRANTED: "the arbiter has granted it to this gateway",
-    ArbiterReply.DENIED: "the arbiter has denied it: {peer} has its word",
-    ArbiterReply.SILENT: "the arbiter does not answer",
-}
+def reply_in_words(reply: ArbiterReply, peer: str) -> str:
+    """Return the arbiter's reply as evidence."""
+    return {
+        ArbiterReply.GRANTED: Sentence("the arbiter allowed this gateway to serve"),
+        ArbiterReply.DENIED: Sentence("the arbiter had already allowed %(peer)s to serve", peer=peer),
+        ArbiterReply.SILENT: Sentence("the arbiter did not answer"),
+    }[reply]
 
 
 def weight(causes: Collection[Cause]) -> int:
@@ -163,31 +166,33 @@ def why_not_ready(
     A gateway that is about to stop hands over to anybody who can hold the address at all.
     """
     if role is not Role.PASSIVE:
-        return "it is not passive"
+        return Sentence("it is not passive")
     if not any_carrier:
-        return "none of its ports to the clients has a carrier"
+        return Sentence("none of its guest interfaces has a carrier")
     if motive is HandoverReason.STOP:
         return ""
     if maintenance:
-        return "it is in maintenance"
+        return Sentence("it is in maintenance")
     if listening:
-        return "it has just started and still listens"
+        return Sentence("it is still in its start-up delay")
     if motive is HandoverReason.HEALTH:
-        return "" if healthier(theirs, mine) else "it is not healthier"
-    return "it is less healthy: " + in_words(mine - theirs) if healthier(mine, theirs) else ""
+        return "" if healthier(theirs, mine) else Sentence("it is not healthier")
+    return Sentence("it is less healthy: %(causes)s", causes=in_words(mine - theirs)) if healthier(mine, theirs) else ""
 
 
-CAUSE_WORDS: Mapping[CauseKind, str] = {
-    CauseKind.NO_CARRIER: "no cable or carrier on {port}",
-    CauseKind.UNSEEN: "its virtual IP is not seen on {port} although others are",
-    CauseKind.NO_REFERENCE: "no reference address answers",
-    CauseKind.DATABASE: "the database does not answer",
-    CauseKind.DISK: "the disk is nearly full",
-    CauseKind.SERVICE: "the check {port} fails",
-    CauseKind.REFUSED: "its kernel refuses a virtual IP",
-    CauseKind.ENSLAVED: "{port} is part of a bridge or a bond",
-    CauseKind.UNREACHABLE: "guests on {port} get no answer",
-}
+def _cause_in_words(kind: CauseKind, name: str) -> str:
+    """Return a fault without a tense: it describes the present health as well as a past failover."""
+    return {
+        CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
+        CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s despite other traffic", port=name),
+        CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
+        CauseKind.DATABASE: Sentence("no answer from the database"),
+        CauseKind.DISK: Sentence("disk nearly full"),
+        CauseKind.SERVICE: Sentence("failed check %(name)s", name=name),
+        CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),
+        CauseKind.ENSLAVED: Sentence("%(port)s in a bridge or bond", port=name),
+        CauseKind.UNREACHABLE: Sentence("no replies to guests on %(port)s", port=name),
+    }[kind]
 
 
 def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
@@ -199,8 +204,22 @@ def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
     def describe(cause: Cause) -> str:
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports
-        number = f"{cause.port + 1}" if checked else f"port {cause.port + 1}"
-        port = names[cause.port] if cause.port < len(names) else number
-        return CAUSE_WORDS[cause.kind].format(port=port)
+        number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
+        return _cause_in_words(cause.kind, names[cause.port] if cause.port < len(names) else number)
 
-    return ", ".join(describe(cause) for cause in sorted(causes)) or "nothing"
+    return joined(map(describe, sorted(causes)), ", ") or Sentence("no faults")
+
+
+def granted_in_words(grant: Heartbeat, plan: Plan) -> str:
+    """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
+    peer = plan.peer_name
+    if grant.motive is HandoverReason.HEALTH and grant.causes:
+        return Sentence("%(peer)s had a fault (%(causes)s)", peer=peer, causes=in_words(grant.causes, plan))
+    return {
+        HandoverReason.REQUEST: Sentence("an operator requested a failover"),
+        HandoverReason.HEALTH: Sentence("it was healthier than %(peer)s", peer=peer),
+        HandoverReason.STOP: Sentence("%(peer)s's agent was stopped", peer=peer),
+        HandoverReason.MAINTENANCE: Sentence("%(peer)s went into maintenance", peer=peer),
+        HandoverReason.PREFERRED: Sentence("it was the preferred gateway and had been healthy for long enough"),
+        HandoverReason.RESTART: Sentence("%(peer)s's agent was restarted", peer=peer),
+    }[grant.motive]

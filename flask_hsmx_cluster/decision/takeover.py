@@ -128,11 +128,10 @@ class Takeover:
         if event.ok:
             core.data.writable = core.term == event.term and core.leading()
             if core.data.writable and core.behind:
-                core.note(
-                    "data_stale", "critical" if core.plan.synchronous else "warning",
-                    Sentence("The data may be older than that of %(peer)s", peer=core.plan.peer_name),
-                    (Sentence("%(peer)s may have gone on without waiting for this gateway", peer=core.plan.peer_name),),
-                )
+                core.note("data_stale", "critical" if core.plan.synchronous else "warning",
+                          Sentence("This gateway's data may be older than %(peer)s's", peer=core.plan.peer_name),
+                          (Sentence("%(peer)s may have accepted writes without replicating them to this gateway",
+                                    peer=core.plan.peer_name),))
         else:
             core.note("data_not_writable", "critical",
                       Sentence("The database could not be made writable: %(text)s", text=event.text))
@@ -155,20 +154,23 @@ class Takeover:
         if core.now < self.timeout_at:
             return
         if self.state is State.PROMOTING_DATABASE:
-            core.note("data_late", "warning", "The addresses did not wait any longer for the database",
-                      (Sentence("%(ms)s ms have passed", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),))
+            core.note("data_late", "warning", Sentence("The takeover continued before the database was ready"),
+                      (Sentence("waited %(ms)s ms", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),))
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
-            self.database_yielded(events.DataYielded(False, f"not within {MAX_YIELD_S * 1000:.0f} ms"))
+            self.database_yielded(
+                events.DataYielded(False, Sentence("no confirmation within %(ms)s ms", ms=f"{MAX_YIELD_S * 1000:.0f}")),
+            )
 
     def check_services_timeout(self) -> None:
         core = self.core
         if core.now >= self.timeout_at and self.state in (State.PREPARING_SERVICES, State.RETIRING_SERVICES):
             retiring = self.state is State.RETIRING_SERVICES
-            what = "The hand-over" if retiring else "The addresses"
-            core.note("services_late", "warning",
-                      Sentence("%(what)s did not wait any longer for services and hooks", what=what),
-                      (Sentence("%(seconds)s s have passed", seconds=f"{self.services_timeout_s():.1f}"),))
+            text = (Sentence("The failover continued before services and hooks had stopped")
+                    if retiring
+                    else Sentence("The takeover continued before services and hooks were ready"))
+            core.note("services_late", "warning", text,
+                      (Sentence("waited %(seconds)s s", seconds=f"{self.services_timeout_s():.1f}"),))
             self.services_ready(events.ServicesReady(core.term, retiring))
 
     def services_timeout_s(self) -> float:

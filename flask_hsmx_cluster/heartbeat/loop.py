@@ -22,7 +22,7 @@ from ..alarms import AlarmRegistry
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
-from ..errors import ClusterError, NetworkError, RequestRefused
+from ..errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
 from ..linux.netlink import MonitorSocket, RequestSocket
@@ -159,10 +159,8 @@ class HeartbeatLoop:
         virtual = {vip.port for vip in membership.settings.virtual_ips}
         missing = sorted(virtual - found.keys())  # networks and aliases of a port that is missing can wait for it
         if missing:
-            raise NetworkError(
-                Sentence("There is no port %(missing)s on this gateway.", missing=", ".join(missing)),
-                "Choose a port that exists, or plug it in.",
-            )
+            raise NetworkError(Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
+                               Sentence("Choose an existing interface, or connect the missing one."))
         for name in topology.shared_by_port(membership.settings):
             if name in found:
                 prepare_port(name)
@@ -217,7 +215,7 @@ class HeartbeatLoop:
             if self.call(lambda: self._runtime is not None and self._runtime.core.role is Role.ACTIVE):
                 self._hand_over(HandoverReason.STOP)
         except (ClusterError, TimeoutError) as error:
-            log.info("Stopping without a hand-over: %s", error)
+            log.info("Stopping without a failover: %s", error)
         try:
             self.call(self._goodbye)
         finally:
@@ -251,9 +249,11 @@ class HeartbeatLoop:
                 notify.ping()
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
-                    self.writer.record("clock_step", "info",
-                                      Sentence("The clock was set by %(seconds)s s",
-                                               seconds=f"{offset - wall_offset:+.1f}"))
+                    self.writer.record(
+                        "clock_step", "info",
+                        Sentence("The system clock was changed by %(seconds)s s",
+                                 seconds=f"{offset - wall_offset:+.1f}"),
+                    )
                     self._clock_stepped()
                 wall_offset = offset
                 self._slow_tick(now)
@@ -483,17 +483,20 @@ class HeartbeatLoop:
             if self._runtime is None:
                 return None
             if self._runtime.core.active.handover is not None:
-                raise RequestRefused("A hand-over is under way already", "Wait a second and look at the status.")
+                raise RequestRefused(Sentence("A failover is already in progress"),
+                                     Sentence("Wait a second, then check the status."))
             future = self._handover = Future()
             self._runtime.tell(event)
             return future
 
         future = self.call(begin)
         if future is None:
-            raise RequestRefused("This gateway is not in a cluster.", "Create or join one first.")
+            raise RequestRefused(Sentence("This gateway is not in a cluster."),
+                                 Sentence("Create or join a cluster first."))
         result = future.result(5.0)
         if not result.ok:
-            raise RequestRefused(result.text, "Nothing was changed. Look at the other gateway's state, then repeat.")
+            raise RequestRefused(result.text,
+                                 Sentence("Nothing was changed. Check the other gateway's status, then try again."))
         return result
 
     def _peer_name(self) -> str:
@@ -502,13 +505,15 @@ class HeartbeatLoop:
     def _maintain(self, on: bool, duration_s: int) -> dict[str, Any]:
         def look() -> tuple[bool, bool]:
             if self._runtime is None:
-                raise RequestRefused("This gateway is not in a cluster.", "Create or join one first.")
+                raise RequestRefused(Sentence("This gateway is not in a cluster."),
+                                     Sentence("Create or join a cluster first."))
             peer = self._runtime.core.peer
             return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
         active, peer_maintained = self.call(look)
         if on and peer_maintained:
-            raise RequestRefused("The other gateway is in maintenance.", "End its maintenance first.")
+            raise RequestRefused(Sentence("The other gateway is in maintenance."),
+                                 Sentence("End its maintenance first."))
         if on and active:
             self._hand_over(HandoverReason.MAINTENANCE)
 
@@ -529,9 +534,10 @@ class HeartbeatLoop:
             try:
                 self._apply(membership)
             except ClusterError as error:
-                text = Sentence("The network changed, and: %(why)s", why=error.message)
+                text = Sentence("The settings could not be applied after a network change: %(why)s", why=error.message)
             except (OSError, TimeoutError) as error:
-                text = Sentence("The network changed, and: %(error)s", error=error)
+                text = Sentence("The settings could not be applied after a network change: %(why)s",
+                                why=cause_of(error))
         if text:
             self.call(self._mark_stale)
             if text != self._reapply_failed:

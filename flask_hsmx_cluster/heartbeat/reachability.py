@@ -166,19 +166,20 @@ class Routing:
         if on is not False or forwarder not in self._has_forwarded:
             return None
         return PortFault(port,
-                         Sentence("This gateway does not forward IPv%(version)s on %(port)s: guests do not reach the "
-                                  "outside through it.", version=version, port=port),
-                         Sentence("Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and see that this "
-                                  "outlasts a reboot.", version=version, device=device))  # fmt: skip
+                         Sentence("This gateway does not forward IPv%(version)s on %(port)s, so guests have no "
+                                  "internet access through it.", version=version, port=port),
+                         Sentence("Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and make the setting "
+                                  "persistent.", version=version, device=device))
 
     def _default_route(self, runtime: NodeRuntime) -> PortFault | None:
         if device := runtime.requests.route_to(_OUTSIDE).device:
             self._uplinks[self._held] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
             return PortFault(port,
-                             Sentence("The default route over %(port)s is gone: guests do not reach the outside "
+                             Sentence("The default route over %(port)s is missing, so guests have no internet access "
                                       "through this gateway.", port=port),
-                             "Set it again. The agent puts it back by itself if you enter it as a shared route.")
+                             Sentence("Add the route again. If you enter it as a shared route, the agent restores it "
+                                      "automatically."))
         return None
 
     def _network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
@@ -190,9 +191,11 @@ class Routing:
             if self._ports.get(found.device) == address.port:
                 return None
             if not found.local:
-                does = "sends them to another port" if found.device else "discards them"
-                text = Sentence("Answers to %(network)s do not leave by %(port)s: a route or a routing rule %(does)s.",
-                                network=address.network, port=address.port, does=does)
+                cause = (Sentence("a route or routing rule sends them to another interface")
+                         if found.device
+                         else Sentence("a route or routing rule discards them"))
+                text = Sentence("Replies to %(network)s do not leave through %(port)s: %(cause)s.",
+                                network=address.network, port=address.port, cause=cause)
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
                 certain = all(own.network != address.network for own in beside)
@@ -207,7 +210,9 @@ class Routing:
             found = runtime.requests.route_to(target.packed)
             if found.via == route.via.packed:
                 return None
-            why = "another route goes before it" if found.device else "the kernel discards its packets"
+            why = Sentence("another route takes precedence") if found.device else Sentence(
+                "the kernel discards its packets",
+            )
             text = Sentence("The shared route to %(destination)s has no effect: %(why)s.",
                             destination=route.destination, why=why)
             fault = fault or PortFault(self._ports[route.index], text, _how_to_find(target), certain=not found.device)
@@ -292,27 +297,27 @@ class Reachability:
         for port in enslaved:
             kind = runtime.enslaved[port]
             yield Alarm(f"enslaved_{port}", "critical",
-                        Sentence("Port %(port)s is part of a %(kind)s: its addresses serve nobody.",
+                        Sentence("Interface %(port)s is part of a %(kind)s, so guests cannot reach its addresses.",
                                  port=port, kind=kind),
-                        Sentence("Take it out, or make the %(kind)s on both gateways and choose that as the port in "
-                                 "the settings.", kind=kind))  # fmt: skip
+                        Sentence("Remove the interface from the %(kind)s, or create the %(kind)s on both gateways and "
+                                 "choose it as the interface in the settings.", kind=kind))
         for port, fault in self._unreachable.items():
             if runtime.holds():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in runtime.link_index:
                 yield Alarm(f"unreachable_{port}", "warning",
                             Sentence("Found while this gateway was active: %(text)s", text=fault.text),
-                            Sentence("%(remedy)s Then fail over to this gateway: only that shows whether it is mended.",
-                                     remedy=fault.remedy))  # fmt: skip
+                            Sentence("%(remedy)s Then fail over to this gateway, because the fix can be verified only "
+                                     "while it is active.", remedy=fault.remedy))
         for fault in faults:
             if fault.port not in (*self._unreachable, *enslaved):
                 yield Alarm(f"routing_{fault.port}", "warning", fault.text, fault.remedy)
         for port, network in sorted(self._lost_own):
             yield Alarm(f"own_address_{port}", "warning",
-                        Sentence("Port %(port)s has lost its own address in %(network)s. Guests are served without it.",
+                        Sentence("Interface %(port)s has lost its own address in %(network)s. Guests are still served.",
                                  port=port, network=network),
-                        "Put it back: this gateway checks the other one with it. If it is meant to be gone, restart "
-                        "the agent.")  # fmt: skip
+                        Sentence("Restore the address: this gateway uses it to check the other gateway. If you removed "
+                                 "it on purpose, restart the agent."))
 
 
 def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
@@ -323,7 +328,7 @@ def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
     for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
         if report.mute and (port != uplink or any(path.ends.device == port for path in runtime.udp.values())):
             yield PortFault(port,
-                            Sentence("A shared address on %(port)s answers ARP, but neither a ping nor port 80 any "
-                                     "more.", port=port),
-                            Sentence("Look at this gateway's firewall. It has to let in pings, or port 80, from "
-                                     "%(peer)s.", peer=core.plan.peer_name))  # fmt: skip
+                            Sentence("A shared address on %(port)s answers ARP, but no longer answers pings or TCP "
+                                     "port 80.", port=port),
+                            Sentence("Check this gateway's firewall. It must allow pings or TCP port 80 from %(peer)s.",
+                                     peer=core.plan.peer_name))

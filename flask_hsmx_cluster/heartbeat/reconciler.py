@@ -99,9 +99,8 @@ class Reconciler:
             held = self._requests.addresses()
         self._settled = _keys(held)
         if back := missing.intersection(self._settled):
-            self._record(
-                "A shared address had been removed from the kernel; it was put back", (key[1] for key in back), now
-            )
+            self._record(Sentence("A shared address was missing from its interface and has been restored"),
+                         (key[1] for key in back), now)
         return bool(back)
 
     def lasting_stray(self, now: float) -> str:
@@ -118,9 +117,10 @@ class Reconciler:
         self._lease.remove(strays)
         held = self._requests.addresses()
         if gone := set(strays) - set(held):
-            where = "a second time" if active else "of a gateway that is not active"
-            self._record(Sentence("A shared address was in the kernel %(where)s; it was removed", where=where),
-                         map(str, gone), now)
+            text = (Sentence("A duplicate of a shared address was removed")
+                    if active
+                    else Sentence("A shared address was found on the passive gateway and has been removed"))
+            self._record(text, map(str, gone), now)
         return held
 
     def _record(self, text: str, addresses: Iterable[str], now: float) -> None:

@@ -232,17 +232,16 @@ class Advertiser:
         for name, port in self._ports.items():
             others = [address for address, until in port.others.items() if until > now]
             if others:
-                yield Alarm(
-                    f"other_router_{name}", "warning",
-                    Sentence("Another router (%(others)s) advertises itself on %(name)s: guests may use it instead.",
-                             others=", ".join(others[:3]), name=name),
-                    "Is it a gateway's own radvd or dnsmasq? Stop that. Else find it, or let the switch keep it off.",
-                )  # fmt: skip
+                yield Alarm(f"other_router_{name}", "warning",
+                            Sentence("Another router (%(others)s) sends router advertisements on %(name)s. Guests may "
+                                     "use it instead.", others=", ".join(others[:3]), name=name),
+                            Sentence("If it is radvd or dnsmasq on one of the gateways, stop that service. Otherwise "
+                                     "find the router, or block its advertisements on the switch."))
             if self._active and port.problem:
                 yield Alarm(f"advertise_{name}", "warning",
-                            Sentence("No router advertisement can be sent on %(name)s: %(problem)s.",
-                                     name=name, problem=port.problem),
-                            "Guests keep what they know for half an hour. Check the port.")  # fmt: skip
+                            Sentence("Router advertisements cannot be sent on %(name)s: %(problem)s.", name=name,
+                                     problem=port.problem),
+                            Sentence("Check the interface. Guests keep their current configuration for half an hour."))
 
 
 def _note(port: _Port, router: OtherRouter, now: float) -> None:

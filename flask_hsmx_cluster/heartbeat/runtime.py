@@ -10,7 +10,7 @@ from ..agent.store.background_writer import StoreWriter
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import REFUSED, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Role, Term
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of
 from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
 from ..linux.netlink import (
@@ -237,13 +237,11 @@ class NodeRuntime:
         self.clone_at = now
         if now - self._clone_noted > CLONE_NOTED_INTERVAL_S:
             self._clone_noted = now
-            self.writer.record(
-                "clone", "critical", "Another machine uses this gateway's identity",
-                (
-                    Sentence("a signed heartbeat with our own node id came in on %(name)s", name=name),
-                    "was this disk copied? Run `flask cluster leave --force` on the copy and join it anew",
-                ),
-            )
+            self.writer.record("clone", "critical", Sentence("Another machine uses this gateway's identity"),
+                               (Sentence("a signed heartbeat with this gateway's node ID arrived on %(name)s",
+                                         name=name),
+                                Sentence("if this disk was copied, run `flask cluster leave --force` on the copy and "
+                                         "join it again")))
 
     def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
         """Handle carrier and address events, and repair unexpected changes."""
@@ -307,7 +305,7 @@ class NodeRuntime:
         except NetworkError as error:  # the port has just gone: look at everything again
             self.stale = True
             self.writer.record("mend_failed", "warning",
-                              Sentence("A shared address could not be mended: %(why)s", why=error.message))
+                               Sentence("A shared address could not be restored: %(why)s", why=error.message))
 
     # Output ---------------------------------------------------------------------------------------------
 
@@ -352,13 +350,13 @@ class NodeRuntime:
                     self._reserve(effect.upto)
                 case events.PromoteData():
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
-                        self.tell(events.DataPromoted(effect.term, False, "its replicator does not run"))
+                        self.tell(events.DataPromoted(effect.term, False, Sentence("the replicator is not running")))
                 case events.KeepData():
                     if not self.database.keep(effect.term, effect.lease_s):
                         self.tell(events.DataKept(False))
                 case events.YieldData():
                     if not self.database.give_up():
-                        self.tell(events.DataYielded(False, "the replicator does not run"))
+                        self.tell(events.DataYielded(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
                     self.database.demote()
                 case events.SetSynchronous():
@@ -422,8 +420,8 @@ class NodeRuntime:
             self.lease.release()
         except NetworkError as error:
             self.writer.record("release_failed", "critical",
-                              Sentence("The addresses could not be released: %(why)s", why=error.message),
-                              ("the kernel drops them when their lease ends",))
+                               Sentence("The virtual IPs could not be released: %(why)s", why=error.message),
+                               (Sentence("the kernel removes them when their lease expires"),))
         self._forget_term()
         self.services.go(PASSIVE, self.core.why, self.core.term)
 
@@ -434,15 +432,15 @@ class NodeRuntime:
             self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
             self.writer.record("reign_not_remembered", "warning",
-                              Sentence("The present reign could not be remembered: %(why)s", why=error.strerror),
-                              ("an agent that is started again gives up the addresses first",))
+                               Sentence("The current term could not be saved: %(why)s", why=cause_of(error)),
+                               (Sentence("a restarted agent will release the virtual IPs first"),))
 
     def _forget_term(self) -> None:
         try:
             self.reigns.forget()
         except OSError as error:
             self.writer.record("reign_not_forgotten", "warning",
-                              Sentence("A reign could not be forgotten: %(why)s", why=error.strerror))
+                               Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)))
 
     def _renew(self) -> None:
         before = boot_time_s()

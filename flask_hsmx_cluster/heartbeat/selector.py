@@ -56,9 +56,9 @@ class Selector:
             if future.done():  # the call itself has raised TimeoutError
                 raise
             future.cancel()  # its caller counts it as failed: it must not be carried out later
-            raise LoopSilent(Sentence("The agent's heartbeat had no time within %(seconds)s s.",
+            raise LoopSilent(Sentence("The agent's heartbeat loop did not respond within %(seconds)s s.",
                                       seconds=f"{timeout_s:g}"),
-                             "Try again.") from None
+                             Sentence("Try again.")) from None
 
     def wake(self) -> None:
         """End the present wait."""
@@ -69,7 +69,9 @@ class Selector:
             while True:
                 _work, future = self._calls.popleft()
                 if future.set_running_or_notify_cancel():
-                    future.set_exception(LoopEnded("The agent is being stopped.", "Try again soon."))
+                    future.set_exception(
+                        LoopEnded(Sentence("The agent is stopping."), Sentence("Try again in a moment.")),
+                    )
 
     # On the thread that waits ---------------------------------------------------------------------------
 

@@ -113,7 +113,7 @@ def _own_directory(link: Path) -> Path:
         link.unlink(missing_ok=True)
         link.symlink_to(directory)
     except OSError as error:
-        log.warning("An agent that is started again will give up the addresses first: %s", error)
+        log.warning("A restarted agent will release the virtual IPs first: %s", error)
     return directory
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import socket
 from dataclasses import dataclass
 
+from ..errors import cause_of
 from ..linux.clock import boot_time_s
 from ..linux.packet_socket import PortSocket
+from ..sentence import Sentence
 
 #: Datagrams taken from a path in one turn of the loop.
 DATAGRAMS_PER_TURN = 32
@@ -34,7 +36,7 @@ class UdpPath:
     def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:
         self.name, self.tag, self.ends = name, tag, ends
         self._socket: socket.socket | None = None
-        self.problem = "not opened yet"
+        self.problem: str = Sentence("not opened yet")
         #: Its ends are being changed, and the other gateway was last heard over the new ones: nothing is sent here.
         self.quiet = False
 
@@ -49,7 +51,7 @@ class UdpPath:
         try:
             connection = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         except OSError as error:  # a kernel without IPv6, or no descriptor left
-            self.problem = str(error.strerror or error)
+            self.problem = cause_of(error)
             return False
         try:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -58,7 +60,8 @@ class UdpPath:
             connection.bind((self.ends.local, self.ends.port))
             connection.connect((self.ends.remote, self.ends.port))
         except OSError as error:
-            self.problem = f"{self.ends.local} on {self.ends.device}: {error.strerror or error}"
+            self.problem = Sentence("%(address)s on %(device)s: %(cause)s", address=self.ends.local,
+                                    device=self.ends.device, cause=cause_of(error))
             connection.close()
             return False
         self._socket, self.problem = connection, ""
@@ -68,14 +71,14 @@ class UdpPath:
         if self._socket is not None:
             self._socket.close()
             self._socket = None
-            self.problem = "closed"
+            self.problem = Sentence("the socket is closed")
 
     def send(self, data: bytes) -> None:
         if self._socket is not None and not self.quiet:
             try:
                 self._socket.send(data)
             except OSError as error:  # no carrier, refused by the peer's kernel: silence will tell
-                self.problem = str(error.strerror or error)
+                self.problem = cause_of(error)
 
     def receive(self) -> list[bytes]:
         """Return the waiting datagrams, at most :data:`DATAGRAMS_PER_TURN`."""

@@ -30,4 +30,4 @@ def _notify(text: bytes) -> None:
             try:
                 connection.sendto(text, address.replace("@", "\0", 1))
             except OSError:
-                log.debug("systemd did not take the notification")
+                log.debug("systemd did not accept the notification")

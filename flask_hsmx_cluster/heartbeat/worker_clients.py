@@ -7,13 +7,14 @@ import math
 from collections.abc import Callable, Collection
 from typing import Any
 
-from ..agent.workers import ReplicatorProcess, WorkerProcess, understood
+from ..agent.workers import RESTARTS, ReplicatorProcess, WorkerProcess, understood
 from ..decision import events
 from ..decision.events import Severity
 from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
 from ..decision.takeover import MAX_YIELD_S
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
+from ..sentence import Sentence
 
 log = logging.getLogger(__name__)
 #: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
@@ -108,7 +109,8 @@ class DatabaseClient:
                 return [events.DataKept(ok and bool(result["kept"]))]
             case "yield":
                 confirmed = ok and bool(result["confirmed"])
-                return [events.DataYielded(confirmed, text or ("" if confirmed else "not within its time"))]
+                return [events.DataYielded(confirmed,
+                                           text or ("" if confirmed else Sentence("the operation timed out")))]
             case "set_synchronous":
                 return [events.SynchronousSet(bool(result["on"]) if ok else None)]
         return []
@@ -116,8 +118,9 @@ class DatabaseClient:
     def _log_result(self, verb: str, problem: str) -> None:
         """Log failures and recoveries. Alarms are raised elsewhere."""
         if problem:
-            self._trouble.setdefault(verb, Trouble(log, f"The database takes {verb} again")).failed(
-                f"The database refused {verb}: {problem}")
+            self._trouble.setdefault(
+                verb, Trouble(log, f"The database accepts {verb} again"),
+            ).failed(f"The database refused {verb}: {problem}")
         elif verb in self._trouble:
             self._trouble[verb].over()
 
@@ -130,8 +133,8 @@ class ServicesProcess(WorkerProcess):
     """The worker process that runs services and hooks."""
 
     MODULE = "flask_hsmx_cluster.services"
-    NAME = WHAT = "The process of services and hooks"
-    LOOK = "It is started again by itself; see the agent's log."
+    NAME = WHAT = Sentence("The process for services and hooks")
+    LOOK = RESTARTS
 
 
 class ServicesClient:
@@ -196,8 +199,8 @@ class ArbiterProcess(WorkerProcess):
     """Starts the process that talks to the arbiter."""
 
     MODULE = "flask_hsmx_cluster.arbiter"
-    NAME = WHAT = "The process that talks to the arbiter"
-    LOOK = "It is started again by itself; see the agent's log."
+    NAME = WHAT = Sentence("The arbiter client")
+    LOOK = RESTARTS
 
 
 class ArbiterClient:
@@ -232,7 +235,7 @@ class ArbiterClient:
         """Return the answers as events; None when the process has gone."""
         found = understood(self.link, self._events)
         if found is None:
-            self.seen(None, "its process is started again")
+            self.seen(None, Sentence("the arbiter client is restarting"))
         return found
 
     def seen(self, answers: bool | None, text: str) -> None:

@@ -17,7 +17,7 @@ from typing import Any
 
 from ..agent.config import AgentConfig
 from ..config import ConfigVars
-from ..errors import AgentUnavailable, ClusterError, Finding
+from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
 from ..extension import agent_config, state
 from ..linux.nftables import run
 from ..replication import commands as database
@@ -159,7 +159,8 @@ def _package(requirement: str) -> Iterator[Finding]:
         return
     for operator, version in re.findall(r"([<>=!]=?)\s*([\d.]+)", bounds):
         if operator in _OPERATORS and not _OPERATORS[operator](_numbers(present), _numbers(version)):
-            yield Finding("package", f"The Python package {name} is {present}.", f"pip install '{name}{bounds}'")
+            yield Finding("package", f"The Python package {name} has the unsupported version {present}.",
+                          f"pip install '{name}{bounds}'")
             return
 
 
@@ -179,8 +180,9 @@ def check_agent(here: Machine) -> list[Finding]:
 
 def _unit(here: Machine) -> Iterator[Finding]:
     if machine.NONLOCAL_BIND.read_text().strip() != "1":
-        yield Finding("nonlocal_bind", "PostgreSQL does not listen on a link whose address comes after its start.",
-                      INSTALL, blocking=False)  # fmt: skip
+        yield Finding("nonlocal_bind",
+                      "PostgreSQL will not listen on a link that gets its address after PostgreSQL has started.",
+                      INSTALL, blocking=False)
     try:
         text = run("systemctl", "cat", unit.NAME)
     except ClusterError:
@@ -188,10 +190,10 @@ def _unit(here: Machine) -> Iterator[Finding]:
         return
     for key, present, wanted in unit.differences(text):
         why = f": {unit.WHY[key]}" if key in unit.WHY else ""
-        yield Finding("unit_old", f"The agent's unit has {key}={present}, and the present one {wanted}{why}.", INSTALL,
-                      blocking=False)  # fmt: skip
+        yield Finding("unit_old", f"The agent's unit has {key}={present}, but this version needs {wanted}{why}.",
+                      INSTALL, blocking=False)
     if here.held is not None and here.held.pppoe and unit.forbids_setuid(text):
-        yield Finding("unit_pppoe", "The agent's unit does not let it start pppd.", f"{INSTALL} --pppoe")
+        yield Finding("unit_pppoe", "The agent's unit does not allow it to start pppd.", f"{INSTALL} --pppoe")
     try:
         run("systemctl", "--quiet", "is-enabled", unit.NAME)
     except ClusterError:
@@ -203,8 +205,8 @@ def _agent(here: Machine) -> Iterator[Finding]:
         error = here.agent_error or AgentUnavailable("The agent does not answer.")
         yield Finding("agent_silent", error.message, f"{error.remedy} Its log: journalctl -u hsmx-cluster-agent")
     elif (runs := here.status["node"]["version"]) != __version__:
-        yield Finding("agent_old", f"The agent that runs is of version {runs}, and {__version__} is installed.",
-                      "systemctl reload hsmx-cluster-agent", blocking=False)  # fmt: skip
+        yield Finding("agent_old", f"The running agent is version {runs}, but version {__version__} is installed.",
+                      "systemctl reload hsmx-cluster-agent", blocking=False)
 
 
 def check_web(here: Machine) -> list[Finding]:
@@ -214,8 +216,9 @@ def check_web(here: Machine) -> list[Finding]:
 
 def _web_users(config: AgentConfig) -> Iterator[Finding]:
     if 0 in config.allowed_uids:
-        yield Finding("web_root", f"{ConfigVars.ALLOWED_UIDS} names root: a fault of the web app is one of root's.",
-                      "Let a user of its own run the web app, and name that one.", blocking=False)  # fmt: skip
+        yield Finding("web_root",
+                      f"{ConfigVars.ALLOWED_UIDS} includes root, so a flaw in the web app would give root access.",
+                      "Run the web app as a dedicated user, and list that user instead.", blocking=False)
     try:
         group = grp.getgrgid(os.stat(config.control_socket).st_gid)
     except (OSError, KeyError):
@@ -224,15 +227,16 @@ def _web_users(config: AgentConfig) -> Iterator[Finding]:
         try:
             user = pwd.getpwuid(uid)
         except KeyError:
-            yield Finding("web_user", f"{ConfigVars.ALLOWED_UIDS} names the user id {uid}, which nobody here has.",
-                          "Correct it.")  # fmt: skip
+            yield Finding("web_user",
+                          f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this machine.",
+                          "Correct it.")
             continue
         if group.gr_gid not in os.getgrouplist(user.pw_name, user.pw_gid):
             yield Finding("web_group", f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
                           f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.")  # fmt: skip
         elif old := _without_group(uid, group.gr_gid):
-            yield Finding("web_group", f"{old} was started before its user was in the group {group.gr_name}.",
-                          "Restart the web app.", blocking=False)  # fmt: skip
+            yield Finding("web_group", f"{old} was started before its user was added to the group {group.gr_name}.",
+                          "Restart the web app.", blocking=False)
 
 
 def _without_group(uid: int, gid: int) -> str:
@@ -260,23 +264,22 @@ def _web_answers(here: Machine) -> Iterator[Finding]:
         answer = connection.getresponse()
         kind = answer.getheader("Content-Type", "")
     except (OSError, http.client.HTTPException) as error:
-        why = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        why = cause_of(error)
         yield Finding("web_silent", f"The web app does not answer at {where}: {why}.",
                       f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}.")  # fmt: skip
         return
     finally:
         connection.close()
     if not kind.startswith("application/octet-stream"):
-        yield Finding(
-            "web_other", f"What answers at {where} is not this app, or it keeps {here.config.peer_path} behind a login "
-            f"(status {answer.status}).", "Let the web server pass this path on, and let no login stand before it.",
-        )  # fmt: skip
+        yield Finding("web_other",
+                      f"Another application answers at {where}, or {here.config.peer_path} requires a login (status "
+                      f"{answer.status}).", "Let the web server pass this path to the app without a login.")
     elif answer.status in (403, 503) and here.agent_error is None:
-        remedy = f"Restart the web app. Is its user in {ConfigVars.ALLOWED_UIDS}?"
+        remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
         if not here.config.allowed_uids:
             remedy = (f"Set {ConfigVars.ALLOWED_UIDS} to the user id of the web app's workers (`id -u USER`). "
                       f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent, and restart the web app.")  # fmt: skip
-        yield Finding("web_agent", "The web app answers, but may not use the agent's socket.", remedy)
+        yield Finding("web_agent", "The web app answers, but is not allowed to use the agent's socket.", remedy)
 
 
 def check_database(here: Machine) -> list[Finding] | None:
@@ -284,7 +287,7 @@ def check_database(here: Machine) -> list[Finding] | None:
     if not here.config.scope:
         return None  # nothing is replicated
     if os.geteuid() != 0:
-        return [Finding("root", "Only root can look at PostgreSQL.", "Run this as root.", blocking=False)]
+        return [Finding("root", "Only root can check PostgreSQL.", "Run this as root.", blocking=False)]
     return database.check(None, here.config.database_url, here.links(), here.config.scope)
 
 
@@ -316,9 +319,10 @@ def _files(_here: Machine) -> Iterator[Finding]:
 def _services(here: Machine) -> Iterator[Finding]:
     units = [service for service in ServicesConfig.from_json(here.config.services).services if service.unit]
     if units and not machine.POLKIT.exists():
-        yield Finding("polkit", f"{machine.POLKIT} is missing: the agent may not start the units of your services.",
-                      INSTALL)  # fmt: skip
-        yield from _program("pkaction", "polkitd", "the agent may not start units")
+        yield Finding("polkit",
+                      f"{machine.POLKIT} is missing: the agent is not allowed to start the units of your services.",
+                      INSTALL)
+        yield from _program("pkaction", "polkitd", "the agent is not allowed to start units")
 
 
 def _pppoe(here: Machine) -> Iterator[Finding]:
@@ -328,7 +332,7 @@ def _pppoe(here: Machine) -> Iterator[Finding]:
 
 
 def _table(_here: Machine) -> Iterator[Finding]:
-    yield from _program("nft", "nftables", "the agent cannot keep its packet rules")
+    yield from _program("nft", "nftables", "the agent cannot maintain its firewall rules")
 
 
 def check_pair(here: Machine) -> list[Finding] | None:
@@ -336,24 +340,25 @@ def check_pair(here: Machine) -> list[Finding] | None:
     if here.status is None:
         return None
     if here.held is None:
-        return [Finding("not_formed", "This gateway is in no cluster yet.",
-                        "flask cluster create, or flask cluster join", blocking=False)]  # fmt: skip
+        return [Finding("not_formed", "This gateway is not in a cluster yet.",
+                        "flask cluster create, or flask cluster join", blocking=False)]
     findings = [finding for finding in here.preflight if finding.key not in (*_NETWORK, *_FIREWALL)]
     ready = here.status["readiness"]
     if not ready["ready"]:
-        findings.append(Finding("not_ready", f"A fail-over would not work now. {' '.join(ready['reasons'])}",
-                                "See `flask cluster status`."))  # fmt: skip
+        findings.append(Finding("not_ready", f"A failover would not work now. {' '.join(ready['reasons'])}",
+                                "See `flask cluster status`."))
     return findings
 
 
 #: Heading, description and check of each step. A check returns None if it does not apply to this machine.
 STEPS: dict[str, tuple[str, str, Callable[[Machine], list[Finding] | None]]] = {
-    "network": ("2. Network", "links have their addresses at boot, shared addresses are left alone", check_network),
-    "packages": ("3. Packages", "the programs are there that your configuration needs", check_features),
-    "firmware": ("4. Firmware", "its Python packages are there", check_packages),
-    "agent": ("6. Agent", "it runs, by the present unit", check_agent),
+    "network": ("2. Network", "links get their addresses at boot, and no other program manages the shared addresses",
+                check_network),
+    "packages": ("3. Packages", "the programs that your configuration needs are installed", check_features),
+    "firmware": ("4. Firmware", "its Python packages are installed", check_packages),
+    "agent": ("6. Agent", "it is running with the current unit", check_agent),
     "database": ("7. Replication", "PostgreSQL is prepared, with the shared tables", check_database),
-    "web": ("8. Web app", "it answers, and reaches the agent", check_web),
-    "firewall": ("9. Firewall", "the other gateway comes in, and nobody else", check_firewall),
+    "web": ("8. Web app", "it answers and can reach the agent", check_web),
+    "firewall": ("9. Firewall", "it admits only the other gateway", check_firewall),
     "pair": ("10. Forming", "the two gateways work together", check_pair),
 }

@@ -27,26 +27,32 @@ def _print_changes(setup: machine.Installer, as_json: bool) -> None:
 
 @partial(command, group=_agent)
 @click.option("--environment-file", "environment_files", multiple=True, type=click.Path(exists=True, resolve_path=True),
-              help="File of variables that your app needs, for systemd.")
-@click.option("--pppoe", is_flag=True, help="Let the agent dial PPPoE connections, too.")
+              help="File with the environment variables that your app needs, for systemd.")
+@click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
 def _install(environment_files: tuple[str, ...], pppoe: bool, as_json: bool) -> None:
-    """Install and start the agent's systemd unit, as root."""
+    """Install and start the systemd unit.
+
+    Run this as root.
+    """
     config = state().config
     found = click.get_current_context().find_object(ScriptInfo)
     setup = machine.Installer(config)
     setup.install(machine.site_of(config, found.app_import_path if found else None, environment_files), pppoe)
     _print_changes(setup, as_json)
     if not as_json and setup.restart_web:
-        say(_("Now restart the web app, if it runs: it keeps the groups that it was started with."))
+        say(_("If the web app is running, restart it now so that it gets its new group."))
     if not as_json and setup.renewed:
-        say(_("The agent runs with the former unit until: systemctl reload hsmx-cluster-agent"))
+        say(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
 
 
 @partial(command, group=_agent)
 @click.option("--purge", is_flag=True, help="Also remove the agent's user, group and state directory.")
 @click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
 def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
-    """Stop the agent and remove its systemd unit, as root."""
+    """Stop the agent and remove its unit.
+
+    Run this as root.
+    """
     setup = machine.Installer(state().config)
     setup.uninstall(purge, force)
     _print_changes(setup, as_json)
@@ -54,7 +60,10 @@ def _uninstall(purge: bool, force: bool, as_json: bool) -> None:
 
 @command
 def check(as_json: bool) -> None:
-    """Check this machine against the installation page, as root."""
+    """Check this machine's installation.
+
+    Run this as root.
+    """
     from . import checks  # it loads the database's driver
 
     report = checks.check_machine()

@@ -135,7 +135,8 @@ class Installer:
         try:
             self._run("systemctl", "start", unit.NAME, timeout_s=_START_S)
         except ToolFailed as error:
-            raise ToolFailed("The agent does not start.", "See why: journalctl -u hsmx-cluster-agent") from error
+            raise ToolFailed("The agent does not start.",
+                             "For details, run: journalctl -u hsmx-cluster-agent") from error
         if not runs:
             self._note(unit.NAME, "enabled and started")
         self.renewed = runs and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
@@ -157,7 +158,7 @@ class Installer:
         for path in (*written, *map(_former, written)):
             if path.exists():
                 path.unlink()
-                self._note(str(path), "removed" + ("; in force until the next boot" if path == SYSCTL else ""))
+                self._note(str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else ""))
         with contextlib.suppress(OSError):  # it is not there, or has settings of the site's own
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
@@ -177,11 +178,9 @@ class Installer:
                 with contextlib.closing(NodeStore(path)) as store:
                     member = bool(store.keys())
         if member:
-            raise RequestRefused(
-                "This gateway is still in a cluster.",
-                "Let it leave while its agent runs: `flask cluster leave`. If the agent can no longer run: "
-                "`flask cluster agent uninstall --purge --force`.",
-            )
+            raise RequestRefused("This gateway is still in a cluster.",
+                                 "Run `flask cluster leave` while the agent is running. If the agent can no longer "
+                                 "run: `flask cluster agent uninstall --purge --force`.")
 
     def _purge(self) -> None:
         state_dir = Path(self._config.state_dir)
@@ -203,8 +202,8 @@ class Installer:
         try:
             return pwd.getpwuid(uid).pw_name
         except KeyError:
-            raise ConfigError(f"{ConfigVars.ALLOWED_UIDS} names the user id {uid}, which nobody here has.",
-                              "Make the web app's user, or correct the key.") from None
+            raise ConfigError(f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this "
+                              "machine.", "Create the web app's user, or correct the key.") from None
 
     def _make_user(self) -> None:
         # sshd runs the command that serves files by this user's shell, and looks for its keys in its home.
@@ -220,10 +219,10 @@ class Installer:
             return
         if there.pw_dir != home:
             if self._active():  # usermod refuses it for a user that has processes
-                raise RequestRefused(
-                    f"The home of the agent's user must become {home}, and cannot while the agent runs.",
-                    "On the passive gateway: systemctl stop hsmx-cluster-agent. Then this command again.",
-                )
+                raise RequestRefused(f"The home directory of the agent's user must change to {home}, which is "
+                                     "impossible while the agent is running.",
+                                     "On the passive gateway, run `systemctl stop hsmx-cluster-agent`. Then repeat "
+                                     "this command.")
             self._run("usermod", "--home", home, USER)
             self._note(f"user {USER}", f"home {home}")
         if there.pw_shell != shell:
@@ -258,7 +257,7 @@ class Installer:
             file_io.write(path, text, mode=0o644)
         except OSError as error:
             raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
-        self._note(str(path), "written" if present is None else f"renewed; the former one is {_former(path).name}")
+        self._note(str(path), "written" if present is None else f"updated; the old version is {_former(path).name}")
 
     def _active(self) -> bool:
         try:

@@ -20,8 +20,8 @@ _OWN = re.compile(
 )
 #: The consequence of a missing setting, unless it is obvious.
 WHY = {
-    "KillMode": "a stop would end services and database connections before the hand-over",
-    "ExecReload": "the agent could not be renewed without a fail-over",
+    "KillMode": "a stop would end services and database connections before the failover",
+    "ExecReload": "the agent could not be restarted without a failover",
     "AmbientCapabilities": "the agent could not set addresses",
 }
 

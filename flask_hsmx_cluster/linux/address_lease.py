@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import socket
 import struct
 from collections.abc import Sequence
@@ -18,7 +17,7 @@ from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
 from pathlib import Path
 
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of_errno
 from ..sentence import Sentence
 from ..settings.values import Interface
 from .netlink import (
@@ -220,14 +219,15 @@ class AddressLease:
         for key, number in refusals.items():
             before = self.refused.pop(key, None)
             if number not in (0, errno.ENODEV):  # a missing port is reported separately
-                self.refused[key] = KernelRefusal(os.strerror(number), before.times + 1 if before else 1)
+                self.refused[key] = KernelRefusal(cause_of_errno(number), before.times + 1 if before else 1)
         if refusals and all(refusals.values()):
-            raise NetworkError(Sentence("The kernel refused every address: %(refusals)s",
-                                        refusals=os.strerror(max(refusals.values()))),
-                               "Check that the agent has CAP_NET_ADMIN and that the ports exist.")
+            raise NetworkError(Sentence("The kernel rejected every address: %(why)s",
+                                        why=cause_of_errno(max(refusals.values()))),
+                               Sentence("Check that the agent has CAP_NET_ADMIN and that the interfaces exist."))
         try:  # a rejected route must not fail the addresses
             refused = self._requests.transact(self._routes, _NO_ROUTE)
-            self.route_problem = f"{refused} of {len(self._routes)} have no way to their router" if refused else ""
+            self.route_problem = Sentence("%(refused)s of %(all)s cannot reach their router", refused=refused,
+                                          all=len(self._routes)) if refused else ""
         except NetworkError as error:
             self.route_problem = error.message
 

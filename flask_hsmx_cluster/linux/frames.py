@@ -19,7 +19,7 @@ from ipaddress import ip_address
 
 from .. import logs
 from .. import worker as worker_module
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
 
 #: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
@@ -65,9 +65,9 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
     try:
         built = json.loads(_SCAPY.ask(wanted) or '"its process was killed"')
     except OSError as error:
-        built = str(error)
+        built = cause_of(error)
     if isinstance(built, str):
-        raise NetworkError(Sentence("scapy could not build the announcements: %(built)s", built=built))
+        raise NetworkError(Sentence("scapy could not build the address announcements: %(built)s", built=built))
     return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
 
 

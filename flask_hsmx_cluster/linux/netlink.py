@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
-import os
 import socket
 import struct
 import sys
@@ -16,7 +15,7 @@ import types
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of, cause_of_errno
 from ..sentence import Sentence
 from .bpf import attach_filter
 
@@ -170,10 +169,8 @@ class RequestSocket:
         """
         refusals = self.attempt(batch)
         if failed := set(refusals.values()) - tolerate:
-            raise NetworkError(
-                Sentence("The kernel refused an address: %(pop)s", pop=os.strerror(failed.pop())),
-                "Check that the agent has CAP_NET_ADMIN and that the port exists.",
-            )
+            raise NetworkError(Sentence("The kernel rejected an address: %(why)s", why=cause_of_errno(failed.pop())),
+                               Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists."))
         return len(refusals)
 
     def attempt(self, batch: Sequence[bytearray]) -> dict[int, int]:
@@ -191,7 +188,7 @@ class RequestSocket:
             }
         except OSError as error:
             raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=error)) from error
+                                        error=cause_of(error))) from error
 
     def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
         if self._sequence > 0x7FFFFFFF - len(chunk):
@@ -235,11 +232,11 @@ class RequestSocket:
                     if found_kind == NLMSG_DONE:
                         return
                     if found_kind == NLMSG_ERROR:
-                        raise NetworkError("The kernel refused to list its ports or addresses.")
+                        raise NetworkError(Sentence("The kernel refused to list its interfaces or addresses."))
                     yield data, offset
         except OSError as error:
             raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=error)) from error
+                                        error=cause_of(error))) from error
 
     def links(self) -> list[Any]:
         """Return all ports (pyroute2 ``ifinfmsg``)."""
@@ -272,7 +269,7 @@ class RequestSocket:
                         return KernelRoute(0) if kind == NLMSG_ERROR else _kernel_route(body)
         except OSError as error:
             raise NetworkError(Sentence("The kernel did not answer a netlink request: %(error)s",
-                                        error=error)) from error
+                                        error=cause_of(error))) from error
 
     def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
         for data, offset in self._dumped(message, kind):

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..sentence import Sentence
 
 #: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
@@ -41,12 +41,12 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
         raise ToolFailed(Sentence("%(name)s is not installed.", name=name),
                          Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name))) from None
     except subprocess.TimeoutExpired:
-        raise ToolFailed(Sentence("%(argv)s did not end within %(seconds)s s.",
-                                  argv=argv[0], seconds=f"{timeout_s:g}")) from None
+        raise ToolFailed(Sentence("%(argv)s did not finish within %(seconds)s s.", argv=argv[0],
+                                  seconds=f"{timeout_s:g}")) from None
     except OSError as error:
-        raise ToolFailed(Sentence("%(argv)s cannot be run: %(why)s.", argv=argv[0], why=error.strerror)) from None
+        raise ToolFailed(Sentence("%(argv)s cannot be run: %(why)s.", argv=argv[0], why=cause_of(error))) from None
     if done.returncode:
-        why = (done.stderr.strip() or done.stdout.strip() or f"it ended with {done.returncode}").splitlines()[0]
+        why = (done.stderr.strip() or done.stdout.strip() or f"exit status {done.returncode}").splitlines()[0]
         raise ToolFailed(Sentence("%(argv)s: %(why)s", argv=argv[0], why=why[:200]))
     return done.stdout
 
@@ -86,7 +86,8 @@ def ruleset() -> Any:
     try:
         return json.loads(run("nft", "-j", "list", "ruleset") or "{}", strict=False)
     except (ValueError, RecursionError):
-        raise ToolFailed("What nft says of the packet rules cannot be read.", "Update it (Debian: nftables).") from None
+        raise ToolFailed(Sentence("The firewall rules printed by nft cannot be parsed."),
+                         Sentence("Update nft (Debian: nftables).")) from None
 
 
 def checked_address(text: object) -> Address:
@@ -100,7 +101,7 @@ def checked_address(text: object) -> Address:
         return ip_address(text)
     except ValueError:
         raise ToolFailed(Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
-                         "Correct the cluster's settings.") from None
+                         Sentence("Correct the cluster's settings.")) from None
 
 
 def checked_port(name: object) -> str:
@@ -109,10 +110,8 @@ def checked_port(name: object) -> str:
     :raises ToolFailed: it is invalid.
     """
     if not isinstance(name, str) or not _PORT.fullmatch(name):
-        raise ToolFailed(
-            Sentence("%(name)s cannot be used here as the name of a network port.", name=f"{name!r:.60}"),
-            "Rename the port: letters, digits, dots, hyphens and underscores.",
-        )
+        raise ToolFailed(Sentence("%(name)s is not a valid interface name.", name=f"{name!r:.60}"),
+                         Sentence("Rename the interface. Use only letters, digits, dots, hyphens and underscores."))
     return name
 
 
@@ -128,7 +127,8 @@ def own_addresses() -> list[Address]:
             if "local" in found and found.get("valid_life_time") == _FOREVER
         ]
     except ValueError:
-        raise ToolFailed("What ip says of the addresses cannot be read.", "Has a port an odd name?") from None
+        raise ToolFailed(Sentence("The addresses printed by `ip` cannot be parsed."),
+                         Sentence("Check whether an interface name contains unusual characters.")) from None
 
 
 def matching(keyword: str, addresses: list[Address]) -> list[str]:

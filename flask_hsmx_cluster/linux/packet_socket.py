@@ -8,7 +8,7 @@ import struct
 from dataclasses import dataclass
 from ipaddress import IPv6Address
 
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
 from .bpf import attach_filter
 
@@ -87,8 +87,8 @@ class FrameSender:
         try:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         except OSError as error:
-            raise NetworkError(Sentence("No packet socket: %(why)s", why=error.strerror),
-                               "The agent needs CAP_NET_RAW.") from error
+            raise NetworkError(Sentence("A packet socket cannot be opened: %(why)s", why=cause_of(error)),
+                               Sentence("The agent needs CAP_NET_RAW.")) from error
 
     def close(self) -> None:
         self._socket.close()
@@ -126,10 +126,10 @@ class PortSocket:
                 self._socket.close()
                 raise
         except OSError as error:
-            raise NetworkError(
-                Sentence("Port %(port)s cannot be opened for ARP: %(why)s", port=port, why=error.strerror),
-                "The agent needs CAP_NET_RAW; the port must exist.",
-            ) from error
+            raise NetworkError(Sentence("Interface %(port)s cannot be opened for ARP: %(why)s", port=port,
+                                        why=cause_of(error)),
+                               Sentence("Check that the agent has CAP_NET_RAW and that the interface "
+                                        "exists.")) from error
 
     def fileno(self) -> int:
         return self._socket.fileno()

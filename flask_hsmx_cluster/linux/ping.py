@@ -60,7 +60,7 @@ class EchoSocket:
         :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
         """
         try:
-            for ethertype, packet in _packets(question, self._token, insist):
+            for ethertype, packet in packets(question, self._token, insist):
                 self._socket.sendto(packet, (question.port, ethertype, 0, 0, question.target_mac))
         except OSError:
             return False
@@ -76,7 +76,7 @@ class EchoSocket:
         return found
 
 
-def _packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
+def packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
     ipv4 = len(question.target) == 4
     if insist and ipv4:
         request = struct.pack("!HHBBH", 1, _ETH_IPV4, 6, 4, 1)

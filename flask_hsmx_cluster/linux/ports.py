@@ -8,7 +8,7 @@ from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip
 from pathlib import Path
 from typing import Any
 
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
 from .netlink import RequestSocket, carrier_of
 
@@ -134,9 +134,9 @@ def write_sysctl(path: Path, value: str) -> None:
         if whole.read_text().strip() != value:
             whole.write_text(value)
     except OSError as error:
-        raise NetworkError(Sentence("The kernel setting %(path)s cannot be set to %(value)s: %(why)s",
-                                    path=path, value=value, why=error.strerror),
-                           "The agent needs CAP_NET_ADMIN; the port must exist.") from error
+        raise NetworkError(Sentence("The kernel setting %(path)s cannot be set to %(value)s: %(why)s", path=path,
+                                    value=value, why=cause_of(error)),
+                           Sentence("Check that the agent has CAP_NET_ADMIN and that the interface exists.")) from error
 
 
 def forwards(name: str, version: int) -> bool | None:

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 import socket
 import struct
 from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 
-from ..errors import NetworkError
+from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
 
 #: Three times the longest advertisement interval (RFC 4861).
@@ -120,8 +119,8 @@ class AdvertisingSocket:
                 socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6
             )
         except OSError as error:
-            raise NetworkError(Sentence("No ICMPv6 socket: %(why)s", why=error.strerror),
-                               "The agent needs CAP_NET_RAW.") from error
+            raise NetworkError(Sentence("An ICMPv6 socket cannot be opened: %(why)s", why=cause_of(error)),
+                               Sentence("The agent needs CAP_NET_RAW.")) from error
         self._socket.setsockopt(socket.IPPROTO_ICMPV6, _ICMP6_FILTER, _ONLY_ROUTERS)
         for option, value in (
             (socket.IPV6_RECVPKTINFO, 1), (socket.IPV6_RECVHOPLIMIT, 1), (socket.IPV6_MULTICAST_HOPS, 255),
@@ -155,7 +154,7 @@ class AdvertisingSocket:
         try:
             self._socket.sendmsg([message], control, 0, (_ALL_NODES, 0, 0, index))
         except OSError as error:
-            return os.strerror(error.errno or 0)
+            return cause_of(error)
         return ""
 
     def receive(self) -> list[Solicitation | OtherRouter]:

@@ -68,8 +68,9 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
         requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
         found = _find(requests, name)
     if found is None:
-        raise NetworkError(Sentence("The kernel did not make the virtual MAC's device on %(name)s.", name=parent.name),
-                           "Does this kernel have macvlan?")
+        raise NetworkError(Sentence("The kernel did not create the device for the virtual MAC on %(name)s.",
+                                    name=parent.name),
+                           Sentence("Check that the kernel supports macvlan."))
     prepare_port(name)
     # Replies leave through the parent port, so strict reverse-path filtering would drop incoming packets.
     write_sysctl(Path("ipv4/conf") / name / "rp_filter", "2")
@@ -85,7 +86,7 @@ def remove_device(requests: RequestSocket, device: Port) -> None:
     :raises NetworkError: the kernel refused, or the device is not ours.
     """
     if not is_virtual(device):
-        raise NetworkError(Sentence("%(name)s is no virtual MAC's device.", name=device.name))
+        raise NetworkError(Sentence("%(name)s is not a virtual MAC device.", name=device.name))
     message = LinkMessage()
     message["index"] = device.index
     requests.transact([encode(message, RTM_DELLINK, 0)], frozenset({errno.ENODEV}))

@@ -72,7 +72,8 @@ class Header:
         :raises ValueError: with a message for the user.
         """
         if any(row[len(self.kinds):]):
-            raise ValueError(_("It has more cells than the header. Put a note with a separator in quotes."))
+            raise ValueError(_("The row has more cells than the header. If a note contains the separator, put the note "
+                               "in quotes."))
         by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
         for name, kind, cell in zip(self.names, self.kinds, row, strict=False):
             if not name and parsing.address_in(cell) and not is_prefix(cell):
@@ -95,7 +96,7 @@ class Header:
             if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
             if not written.port and parsing.port(cell, ports) in ports:
-                raise ValueError(_("%(cell)s is a port. Put it in a column named port.", cell=cell))
+                raise ValueError(_("%(cell)s is an interface. Put it in a column named interface.", cell=cell))
         return written, "".join(by_kind["note"])
 
 
@@ -200,11 +201,11 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
             continue
         if at in headers:
             header = headers[at]
-            found.left_out += [_("The column “%(name)s” is left out.", name=name[:40]) for name in header.unknown]
+            found.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
             continue
         if at < titles_end and _is_title(line):
             title = parsing.tidy(line).strip(',;" ')[:40]
-            found.left_out.append(_("Line %(n)s, “%(what)s”, is left out as a title.", n=at + 1, what=title))
+            found.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
             continue
         try:
             if header and header.separator:
@@ -215,9 +216,11 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
                 written, note = _line(_in_order(line, ports), port, ports)
             count += int(written.last) - int(written.first) + 1
             if count > MAX_ALIASES:
-                raise ChecksFailed([Finding(
-                    "count", _("Line %(n)s: There can be %(most)s at most.", n=at + 1, most=MAX_ALIASES),
-                    _("Remove some."), "lines")])
+                raise ChecksFailed(
+                    [Finding("count",
+                             _("Line %(n)s: At most %(most)s entries are allowed.", n=at + 1, most=MAX_ALIASES),
+                             _("Remove the extra entries."), "lines")],
+                )
             rows = edit.aliases(written, written.port or port, note, ports)
         except ValueError as error:
             wrong.append(_wrong(at, line, str(error)))
@@ -227,7 +230,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     if wrong or not found.rows:
         raise _refusal(wrong)
     if len(found.left_out) > MAX_REPORTED:
-        found.left_out[MAX_REPORTED:] = [_("Left out besides: %(n)s.", n=len(found.left_out) - MAX_REPORTED)]
+        found.left_out[MAX_REPORTED:] = [_("Further items ignored: %(n)s.", n=len(found.left_out) - MAX_REPORTED)]
     return found
 
 
@@ -236,7 +239,7 @@ def _lines(text: str) -> list[str]:
         raise _too_long()
     for at, line in enumerate(lines):
         if len(line) > MAX_LINE:
-            raise _refusal([_wrong(at, line, _("It is longer than %(n)s characters.", n=MAX_LINE))])
+            raise _refusal([_wrong(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))])
     return lines
 
 
@@ -273,8 +276,8 @@ def _in_order(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
     plain = parsing.tidy(line)
     if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
-        raise ValueError(_("The number after the comma is not clear. Write a prefix length after a slash, "
-                           "and each address on a line of its own."))
+        raise ValueError(_("The number after the comma is ambiguous. Write a prefix length after a slash, and each "
+                           "address on its own line."))
     separator = next((sign for sign in line.strip() if sign in SEPARATORS), ",")
     try:
         (address, *rest), _taken = cells([line.strip()], separator)
@@ -303,7 +306,7 @@ def _line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedA
         name, _blank, note = rest.partition(" ")
         return replace(written, port=parsing.port_of(written, name, ports)), note
     if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.address_in(line):
-        raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;port."))
+        raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;interface."))
     written, rest = parsing.take(line)
     name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
     name = parsing.port(name.rstrip(",;"), ports)
@@ -328,7 +331,7 @@ def _ambiguity(written: parsing.ParsedAddress, note: str, port: str, ports: Coll
     words = [] if written.port else re.findall(r"\w[\w.-]*", note)
     for name in (parsing.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
         if name != (written.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
-            return _("If %(port)s is the port, write @%(port)s after the address.", port=name[:40])
+            return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
     return ""
 
 
@@ -341,7 +344,7 @@ def _refusal(wrong: Sequence[Finding]) -> ChecksFailed:
     shown = list(wrong[:MAX_REPORTED])
     if len(wrong) > MAX_REPORTED:
         more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(wrong) - MAX_REPORTED)
-        shown.append(Finding("malformed", more, _("Correct the first ones, and look again."), "lines"))
+        shown.append(Finding("malformed", more, _("Correct the first errors, then try again."), "lines"))
     return ChecksFailed(shown or [Finding(
         "malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")])
 
@@ -359,7 +362,7 @@ def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: boo
     """
     held = call("settings")
     if not held["formed"]:
-        raise RequestRefused(_("This gateway is not in a cluster."), _("Create one, or join one."))
+        raise RequestRefused(_("This gateway is not in a cluster."), _("Create or join a cluster first."))
     ports = call("ports")["ports"]
     found = read(lines, port, {own["name"] for own in ports})
     wanted = edit.added(held["settings"], "aliases", found.rows)

@@ -10,7 +10,7 @@ from typing import IO, TypeVar
 import click
 
 from ..cli.base import call, cluster, command, in_force, print_finding, print_json, propose, save, say
-from ..errors import ChecksFailed, Finding, RequestRefused
+from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
 from ..settings import parsing
 from ..settings.cli import save_change
@@ -28,7 +28,10 @@ _BELOW = " " * 9
 
 @cluster.group("network")
 def network() -> None:
-    """Subscriber networks, IP aliases and routes, live on the active gateway only; and own addresses of both."""
+    """Manage networks, IP aliases and routes.
+
+    They are configured on the active gateway only. These commands also manage each gateway's own addresses.
+    """
 
 
 _network_command = partial(command, group=network)
@@ -37,7 +40,7 @@ _more = click.argument("more", nargs=-1, metavar="")
 
 
 @_network_command
-@click.option("--filter", "text", default="", help="Only those in which this text occurs.")
+@click.option("--filter", "text", default="", help="List only entries that contain this text.")
 def _list(text: str, as_json: bool) -> None:
     """List networks, aliases and routes."""
     found = edit.entries(in_force()["settings"], text)
@@ -52,21 +55,24 @@ def _list(text: str, as_json: bool) -> None:
             kind = text_status.kind(entry.advertise)
             say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
     if not found:
-        say(_("There is none."))
+        say(_("No entries."))
     return None
 
 
 @_network_command
 @click.argument("address", metavar="ADDRESS/PREFIX")
-@click.argument("port", default="", metavar="PORT")
+@click.argument("port", default="", metavar="INTERFACE")
 @_more
-@click.option("--name", default="", help="What people call it.")
+@click.option("--name", default="", help="A name for the network.")
 @click.option("--advertise", type=click.Choice(ADVERTISE[1:]), help="Send router advertisements (IPv6).")
-@click.option("--dns", default="", metavar="ADDRESS", help="DNS server that they tell.")
+@click.option("--dns", default="", metavar="ADDRESS", help="DNS server to advertise.")
 def add(
     address: str, port: str, more: tuple[str, ...], name: str, advertise: str | None, dns: str, as_json: bool
 ) -> None:
-    """Add a subscriber network: the gateway's ADDRESS in it, and the PORT, alike on both gateways."""
+    """Add a guest network.
+
+    ADDRESS is the gateway's address in it. INTERFACE must have the same name on both gateways.
+    """
     address, port = _address_and_port(address, port, *more)
     row = _typed("networks.address", lambda: edit.network(address, port, name, advertise or "", dns, _ports()))
     save_change(lambda settings: edit.added(settings, "networks", [row]), as_json)
@@ -75,12 +81,12 @@ def add(
 @_network_command
 @click.argument("address")
 @click.argument("kind", type=click.Choice([*ADVERTISE[1:], "none"]))
-@click.option("--dns", default="", metavar="ADDRESS", help="DNS server that they tell.")
+@click.option("--dns", default="", metavar="ADDRESS", help="DNS server to advertise.")
 def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
-    """Set the router advertisements of the network in which the gateway has ADDRESS (IPv6).
+    """Set a network's IPv6 router advertisements.
 
-    slaac: guests make their own addresses. stateless-dhcp: so they do, and ask DHCPv6 for the rest. dhcp: they ask
-    DHCPv6 for addresses.
+    ADDRESS is the gateway's address in the network. slaac: guests configure their own addresses. stateless-dhcp: like
+    slaac, with other settings from DHCPv6. dhcp: guests get their addresses from DHCPv6.
     """
     word = "" if kind == "none" else kind
     save_change(lambda settings: _typed(
@@ -89,11 +95,14 @@ def advertise(address: str, kind: str, dns: str, as_json: bool) -> None:
 
 @_network_command
 @click.argument("address", metavar="ADDRESS[/PREFIX]")
-@click.argument("port", default="", metavar="PORT")
+@click.argument("port", default="", metavar="INTERFACE")
 @_more
-@click.option("--note", default="", help="What it is for.")
+@click.option("--note", default="", help="A note on the alias.")
 def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json: bool) -> None:
-    """Add an IP alias: one more ADDRESS of the active gateway, or a range such as 10.0.0.7-9, on PORT."""
+    """Add an IP alias.
+
+    ADDRESS is an additional address of the active gateway on INTERFACE, or a range such as 10.0.0.7-9.
+    """
     address, port = _address_and_port(address, port, *more)
     rows = _typed("aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, _ports()))
     save_change(lambda settings: edit.added(settings, "aliases", rows), as_json)
@@ -101,13 +110,13 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json
 
 @_network_command
 @click.argument("file", type=click.File("rb"))
-@click.option("--port", default="", help="Port of the lines that name none.")
-@click.option("--dry-run", is_flag=True, help="Say what would be added, and change nothing.")
+@click.option("--port", default="", help="Interface for lines that do not name one.")
+@click.option("--dry-run", is_flag=True, help="Show what would be added, and change nothing.")
 def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> None:
-    """Add many IP aliases from FILE (- for the input).
+    """Add IP aliases from a file.
 
-    A line is ADDRESS[-LAST][/PREFIX][@PORT] and a note; a netmask will do for the prefix. Or FILE is a table (CSV)
-    whose header names its columns: address, netmask, port, note.
+    Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
+    also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
     answer = alias_import.add(call, _text(file), port, dry_run)
     if as_json:
@@ -120,7 +129,7 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> 
         say(_("Saved as revision %(n)s.", n=answer["revision"]))
         say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
         if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
-            say(_("The other gateway is not reachable: it gets this as soon as it is."))
+            say(_("The other gateway is not reachable. It receives the change when it is back."))
         if answer["unprobed"]:
             say(unprobed(answer["unprobed"]))
     for text in answer["left_out"]:
@@ -134,9 +143,12 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> 
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
 @_more
-@click.option("--port", default="", help="Port of the router's network, if it is not clear.")
+@click.option("--port", default="", help="Interface of the router's network, if it is ambiguous.")
 def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_json: bool) -> None:
-    """Add a route to a network behind a ROUTER in one of the shared networks."""
+    """Add a route.
+
+    ROUTER must be in one of the shared networks.
+    """
     words = [destination, via, *more]
     target, router = " ".join(words[:-1]).removesuffix(" via"), words[-1]
     row = _typed("routes.destination", lambda: edit.route(target, router, port, _ports()))
@@ -146,9 +158,10 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str, as_j
 @_network_command
 @click.argument("names", nargs=-1, required=True, metavar="ADDRESS|NETWORK/PREFIX...")
 def remove(names: tuple[str, ...], as_json: bool) -> None:
-    """Remove networks and aliases by their addresses, routes by their networks.
+    """Remove networks, IP aliases or routes.
 
-    Whole lines of `network list` will do; - reads them from the input.
+    Name networks and aliases by their address, and routes by their destination. Whole lines of `network list` are
+    accepted too. Use - to read them from standard input.
     """
     if names == ("-",):
         names = tuple(line for line in _text(sys.stdin.buffer).splitlines()
@@ -158,7 +171,10 @@ def remove(names: tuple[str, ...], as_json: bool) -> None:
 
 @_network_command
 def interfaces(as_json: bool) -> None:
-    """Show the own addresses of both gateways: as they are to be, and as both kernels have them."""
+    """Show both gateways' own addresses.
+
+    Compares the settings with the addresses that the gateways currently have.
+    """
     report = interfaces_edit.report(in_force(), call("ports")["ports"], *interfaces_edit.ask_peer_ports(call))
     if as_json:
         return print_json(report)
@@ -174,21 +190,25 @@ def interfaces(as_json: bool) -> None:
 
 
 @_network_command
-@click.argument("port")
+@click.argument("port", metavar="INTERFACE")
 @click.argument("gateway")
 @click.argument("addresses", nargs=-1, metavar="[ADDRESS/PREFIX...]")
-@click.option("--apart/--together", default=None, help="Need not the two be in one subnet on this port?")
+@click.option("--apart/--together", default=None,
+              help="Allow the two gateways' addresses to be in different subnets, or require one subnet.")
 def set_interface(
     port: str, gateway: str, addresses: tuple[str, ...], apart: bool | None, as_json: bool
 ) -> None:
-    """Set the own ADDRESSES of a GATEWAY on PORT; without any they are left to its own network settings."""
+    """Set a gateway's own addresses.
+
+    Without addresses, the GATEWAY's own network configuration manages INTERFACE.
+    """
     read = _typed(f"interfaces.{port}", lambda: {"addresses": interfaces_edit.addresses(" ".join(addresses))})
     held = in_force()
     node_id = next((node["node_id"] for node in held["settings"]["nodes"] if node["name"] == gateway), None)
     if node_id is None:
         names = ", ".join(node["name"] for node in held["settings"]["nodes"])
         raise ChecksFailed([Finding("malformed", _("No gateway is called %(name)s.", name=gateway),
-                                    _("Name one of these: %(names)s.", names=names))])
+                                    _("Use one of these names: %(names)s.", names=names))])
     port = parsing.port(port, _ports())
     wanted = interfaces_edit.with_addresses(held["settings"], port, {node_id: read["addresses"]}, apart)
     save(held, wanted, as_json)
@@ -196,7 +216,10 @@ def set_interface(
 
 @_network_command
 def fetch_interfaces(as_json: bool) -> None:
-    """Take the other gateway's present addresses over into the settings, for ports of identical names."""
+    """Import the other gateway's addresses.
+
+    Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
+    """
     held, (peer_ports, error) = in_force(), interfaces_edit.ask_peer_ports(call)
     if error is not None:
         raise error
@@ -238,18 +261,20 @@ def _address_and_port(*arguments: str) -> tuple[str, str]:
             return text, ""
     except ValueError:
         return (" ".join(before), last) if before else (last, "")
-    raise click.UsageError(_("Missing argument 'PORT'."))
+    raise click.UsageError(_("Missing argument 'INTERFACE'."))
 
 
 def _text(file: IO[bytes]) -> str:
     try:
         return alias_import.decoded(file.read(alias_import.MAX_FILE + 1))
     except OSError as error:
-        raise RequestRefused(_("The file cannot be read: %(why)s.", why=error), _("Is it another file?")) from None
+        raise RequestRefused(_("The file cannot be read: %(why)s.", why=cause_of(error)),
+                             _("Check the file name and its permissions.")) from None
 
 
 def _typed(field: str, read: Callable[[], T]) -> T:
     try:
         return read()
     except ValueError as error:
-        raise ChecksFailed([Finding("malformed", str(error), _("Write it as `--help` says."), field)]) from None
+        raise ChecksFailed([Finding("malformed", str(error), _("Run the command with `--help` for the format."),
+                                    field)]) from None

@@ -26,7 +26,7 @@ MAX_ADVERTISED = 16
 #: Their keys in the settings.
 KEYS = ("networks", "aliases", "routes")
 #: The kernel takes no route with a zone (``fe80::1%lan0``).
-_NO_ZONE = Constraint(lambda text: "%" not in text, "an address that names no port")
+_NO_ZONE = Constraint(lambda text: "%" not in text, "an address without a zone (%interface)")
 
 
 @dataclass(frozen=True)

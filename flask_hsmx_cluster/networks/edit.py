@@ -154,7 +154,8 @@ def added(settings: Json, key: str, rows: Sequence[Json]) -> Json:
     """
     found = [*settings.get(key, []), *rows]
     if len(found) > _LIMITS[key]:
-        raise ChecksFailed([Finding("count", _("There can be %(n)s at most.", n=_LIMITS[key]), _("Remove some."), key)])
+        raise ChecksFailed([Finding("count", _("At most %(n)s entries are allowed.", n=_LIMITS[key]),
+                                    _("Remove the extra entries."), key)])
     return {**settings, key: found}
 
 
@@ -169,7 +170,7 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
         by_host.setdefault(_host(entry.address), []).append(entry)
     text = parsing.tidy(" ".join(names))
     if not text:
-        raise RequestRefused(_("Nothing is named."), _("Name the addresses to remove."))
+        raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
     gone: set[tuple[str, str]] = set()
     count, most = 0, sum(_LIMITS.values())
     while text:
@@ -178,7 +179,7 @@ def removed(settings: Json, names: Sequence[str]) -> Json:
         except ValueError as error:
             raise _missing(text.partition(" ")[0], str(error)) from None
         if (count := count + len(found)) > most:
-            raise RequestRefused(_("More than %(n)s entries are named.", n=most), _("Name each once."))
+            raise RequestRefused(_("More than %(n)s entries were specified.", n=most), _("Name each entry once."))
         gone |= {(entry.key, entry.address) for entry in found}
     return {**settings, **{
         key: [row for row in settings[key] if (key, row["destination" if key == "routes" else "address"]) not in gone]
@@ -214,12 +215,12 @@ def _missing(name: str, why: str = "") -> RequestRefused:
     return RequestRefused(Sentence("%(value)s %(why)s",
                                    value=_("There is no network, alias or route %(name)s.", name=name[:60]),
                                    why=why).strip(),
-                          _("Look at the list again."))
+                          _("Check the current list."))
 
 
 def _advertised(advertise: str, dns: str) -> Json:
     if advertise not in config.ADVERTISE:
-        raise ValueError(_("Choose one of those that are offered."))
+        raise ValueError(_("Choose one of the listed options."))
     return {
         **({"advertise": advertise} if advertise else {}),
         **({"dns": str(fields.reference(dns))} if dns.strip() else {}),
@@ -232,17 +233,17 @@ def _host(address: str) -> str:
 
 def _port(written: parsing.ParsedAddress, beside: str, ports: Collection[str]) -> str:
     if not (name := parsing.port_of(written, beside, ports)):
-        raise ValueError(_("Choose a port."))
+        raise ValueError(_("Choose an interface."))
     if not PORT_NAME.fullmatch(name):
-        raise ValueError(_("%(address)s is on no network port: none can be called “%(port)s”.",
-                           address=written.first, port=name[:40]))
+        raise ValueError(_("“%(port)s” is not a valid interface name for %(address)s.", address=written.first,
+                           port=name[:40]))
     return name
 
 
 def _words(text: str) -> str:
     text = parsing.tidy(text)
     if len(text) > config.MAX_WORDS:
-        raise ValueError(_("At most %(n)s characters in a name or note.", n=config.MAX_WORDS))
+        raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_WORDS))
     if odd := next((sign for sign in text if not sign.isprintable()), ""):
         raise ValueError(_("Remove the character U+%(code)04X from the name or note: it cannot be printed.",
                            code=ord(odd)))

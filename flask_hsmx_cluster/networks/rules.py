@@ -30,7 +30,7 @@ from .config import (
 #: Findings reported for each key.
 MAX_REPORTED = 10
 
-_NO_OVERLAP = "Use networks that do not overlap."
+_NO_OVERLAP = Sentence("Use networks that do not overlap.")
 #: Prefix length of a single host, by IP version.
 _HOST = {4: 32, 6: 128}
 
@@ -71,26 +71,26 @@ def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
             yield finding
     for key, count in counts.items():
         if count > MAX_REPORTED:
-            more = Sentence("There are %(count)s more of this kind.", count=count - MAX_REPORTED)
-            yield Finding(key, more, "Mend the first ones, and look again.", "aliases")
+            more = Sentence("Further problems of this kind: %(count)s.", count=count - MAX_REPORTED)
+            yield Finding(key, more, Sentence("Fix the first problems, then try again."), "aliases")
 
 
 def _check_counts(settings: Settings) -> Iterator[Finding]:
     for key, most, words in (
-        ("networks", MAX_NETWORKS, "subscriber networks"), ("aliases", MAX_ALIASES, "IP aliases"),
-        ("routes", MAX_ROUTES, "routes"),
+        ("networks", MAX_NETWORKS, Sentence("guest networks")), ("aliases", MAX_ALIASES, Sentence("IP aliases")),
+        ("routes", MAX_ROUTES, Sentence("routes")),
     ):
         if len(getattr(settings, key)) > most:
             yield Finding("count", Sentence("There are more than %(most)s %(words)s.", most=most, words=words),
-                          "Remove some.", key)
+                          Sentence("Remove the extra entries."), key)
     if sum(alias.address.version == 6 for alias in settings.aliases) > MAX_ALIASES6:
         yield Finding("count",
-                      Sentence("There are more than %(limit)s IPv6 aliases: Linux renews many of them too slowly.",
+                      Sentence("There are more than %(limit)s IPv6 aliases. Linux cannot renew more of them in time.",
                                limit=MAX_ALIASES6),
-                      "Remove some, or route a prefix to the virtual IP.", "aliases")
+                      Sentence("Remove the extra aliases, or route a prefix to the virtual IP."), "aliases")
     if len(json.dumps(to_dict(settings))) > MAX_SIZE:
-        yield Finding("too_large", Sentence("The settings are longer than %(limit)s KB.", limit=MAX_SIZE // 1024),
-                      "Shorten the notes.", "aliases")
+        yield Finding("too_large", Sentence("The settings are larger than %(limit)s KB.", limit=MAX_SIZE // 1024),
+                      Sentence("Shorten the notes."), "aliases")
 
 
 def _check_entries(settings: Settings) -> Iterator[Finding]:
@@ -98,19 +98,20 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
         if fault := address_fault(entry.address):
             yield Finding("address", f"{entry.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
-            yield Finding("port_missing", Sentence("%(address)s is on no network port.", address=entry.address),
-                          "Choose a port.", f"{where}.port")
+            yield Finding("port_missing", Sentence("%(address)s has no valid interface.", address=entry.address),
+                          Sentence("Choose an interface."), f"{where}.port")
         words = entry.name if isinstance(entry, Network) else entry.note
         if len(words) > MAX_WORDS or not words.isprintable():
             yield Finding("words",
-                          Sentence("The text beside %(address)s is longer than %(limit)s characters, or has signs in "
-                                   "it that cannot be printed.", address=entry.address, limit=MAX_WORDS),
-                          "Shorten it.", f"{where}.{'name' if isinstance(entry, Network) else 'note'}")
+                          Sentence("The name or note of %(address)s is longer than %(limit)s characters or contains "
+                                   "unprintable characters.", address=entry.address, limit=MAX_WORDS),
+                          Sentence("Shorten or correct it."),
+                          f"{where}.{'name' if isinstance(entry, Network) else 'note'}")
         if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST[entry.address.version]:
-            yield Finding(
-                "network_size", Sentence("%(address)s is one address, no network.", address=entry.address),
-                "Enter the network's prefix length, or make it an IP alias.", f"{where}.address",
-            )
+            yield Finding("network_size",
+                          Sentence("%(address)s is a single address, not a network.", address=entry.address),
+                          Sentence("Enter the network's prefix length, or add the address as an IP alias."),
+                          f"{where}.address")
 
 
 def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -123,20 +124,22 @@ def _check_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) ->
         entry.port: (where, entry) for where, entry in reversed(entries(settings)) if PORT_NAME.fullmatch(entry.port)
     }
     for port, (where, entry) in first.items():
-        lacking = [names.get(node, "The other gateway") for node, ports in known.items() if port not in ports]
+        lacking = [names.get(node, Sentence("The other gateway")) for node, ports in known.items() if port not in ports]
         if lacking:
             yield Finding("port_missing",
-                          Sentence("%(lacking)s %(value)s no network port %(port)s: %(address)s would not be there "
-                                   "while %(join)s is active.", lacking=" and ".join(lacking),
-                                   value="have" if len(lacking) > 1 else "has", port=port, address=entry.address,
-                                   join=" or ".join(lacking)),
-                          "Port names must be the same on both gateways. Make the port there, or choose another one.",
+                          Sentence("Neither gateway has an interface %(port)s for %(address)s.", port=port,
+                                   address=entry.address)
+                          if len(lacking) > 1
+                          else Sentence("%(name)s has no interface %(port)s, so %(address)s would be missing while it "
+                                        "is active.", name=lacking[0], port=port, address=entry.address),
+                          Sentence("Interfaces must have the same names on both gateways. Create the interface, or "
+                                   "choose another."),
                           f"{where}.port", blocking=len(lacking) == len(settings.nodes))
         if port in cables:
             yield Finding("on_cable",
-                          Sentence("%(address)s is on %(port)s, the cable between the two gateways: no client is "
-                                   "there.", address=entry.address, port=port),
-                          "Choose the port of a network with clients.", f"{where}.port", blocking=False)
+                          Sentence("%(address)s is on %(port)s, which links the two gateways and has no guests.",
+                                   address=entry.address, port=port),
+                          Sentence("Choose the interface of a guest network."), f"{where}.port", blocking=False)
 
 
 def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -144,33 +147,35 @@ def _check_duplicates(settings: Settings, known: Mapping[str, Mapping[str, Port]
     own |= {address.ip for ports in known.values() for port in ports.values() for address in own_addresses(port)}
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
-    seen: dict[Address, str] = {vip.address.ip: "a virtual IP" for vip in settings.virtual_ips}
+    seen: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
     for where, entry in entries(settings):
         address = entry.address.ip
         if address in seen:
             yield Finding("duplicate",
-                          Sentence("%(address)s is entered twice: it is %(seen)s already.",
-                                   address=address, seen=seen[address]),
-                          "Remove one of the two.", f"{where}.address")
+                          Sentence("%(address)s is entered twice: it is already %(seen)s.", address=address,
+                                   seen=seen[address]),
+                          Sentence("Remove one of the two entries."), f"{where}.address")
         elif address in own:
-            yield Finding(
-                "is_own", Sentence("%(address)s is one gateway's own address.", address=address),
-                "Choose an address that no machine has, or take it out of that gateway's network settings.",
-                f"{where}.address",
-            )
-        seen.setdefault(address, "a network's gateway address" if isinstance(entry, Network) else "an IP alias")
+            yield Finding("is_own", Sentence("%(address)s is one gateway's own address.", address=address),
+                          Sentence("Choose a free address, or remove it from that gateway's network settings."),
+                          f"{where}.address")
+        seen.setdefault(
+            address, Sentence("a network's gateway address") if isinstance(entry, Network) else Sentence("an IP alias"),
+        )
 
 
 def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     """Refuse one network on two ports: packets would take the wrong port."""
     others: dict[tuple[str, Interface], str] = {
-        (end.port, _network_of(end.address)): "one of a link" for link in settings.links for end in link.ends.values()
+        (end.port, _network_of(end.address)): Sentence("a link between the gateways")
+        for link in settings.links
+        for end in link.ends.values()
     }
     for ports in known.values():
         for name, known_port in ports.items():
             for address in own_addresses(known_port):
-                others.setdefault((name, _network_of(address)), "one of a gateway's own")
-    others |= {(vip.port, _network_of(vip.address)): "a virtual IP's" for vip in settings.virtual_ips}
+                others.setdefault((name, _network_of(address)), Sentence("a gateway's own address"))
+    others |= {(vip.port, _network_of(vip.address)): Sentence("a virtual IP") for vip in settings.virtual_ips}
     placed = NetworkIndex((port, network, whose) for (port, network), whose in others.items())
     seen: set[tuple[str, Interface]] = set()
     for where, entry in entries(settings):
@@ -180,13 +185,13 @@ def _check_overlaps(settings: Settings, known: Mapping[str, Mapping[str, Port]])
         seen.add(place)
         for port, network, whose in placed.overlapping(entry.port, entry.address):
             yield Finding("subnet_overlap",
-                          Sentence("%(address)s on %(port)s lies in the network %(network)s, %(whose)s, on "
-                                   "%(other_port)s: packets would take the wrong port.", address=entry.address,
+                          Sentence("%(address)s on %(port)s overlaps the network %(network)s on %(other_port)s "
+                                   "(%(whose)s). Packets would use the wrong interface.", address=entry.address,
                                    port=entry.port, network=network.network, whose=whose, other_port=port),
                           _NO_OVERLAP, f"{where}.address")
             break
         if isinstance(entry, Network) and place not in others:
-            placed.add(*place, "a subscriber network")
+            placed.add(*place, Sentence("a guest network"))
 
 
 def _network_of(address: Interface) -> Interface:
@@ -200,30 +205,31 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
         where = f"networks.{at}"
         if network.advertise and network.address.version == 4:
             yield Finding("advertise",
-                          Sentence("%(address)s is an IPv4 network: routers are advertised in IPv6 networks only.",
+                          Sentence("%(address)s is an IPv4 network. Router advertisements exist only in IPv6.",
                                    address=network.address),
-                          "Switch router advertisements off for it.", f"{where}.advertise")
+                          Sentence("Switch router advertisements off for it."), f"{where}.advertise")
         elif network.autonomous and network.address.network.prefixlen != 64:
             yield Finding("advertise",
-                          Sentence("%(address)s is no /64: guests make addresses of their own in a /64 only.",
-                                   address=network.address),
-                          "Give it the prefix length 64, or let DHCPv6 give the addresses.", f"{where}.advertise")
+                          Sentence("%(address)s is not a /64. Guests can configure their own addresses (SLAAC) only in "
+                                   "a /64.", address=network.address),
+                          Sentence("Use the prefix length 64, or assign addresses by DHCPv6."), f"{where}.advertise")
         if network.dns is not None and not network.advertise:
             yield Finding("dns",
-                          Sentence("Nothing tells guests in %(address)s of the DNS server %(dns)s.",
+                          Sentence("The DNS server %(dns)s is not advertised to guests in %(address)s.",
                                    address=network.address, dns=network.dns),
-                          "Switch router advertisements on, or leave it out.", f"{where}.dns")
+                          Sentence("Switch router advertisements on, or remove the DNS server."), f"{where}.dns")
         elif network.dns is not None and (
-            fault := address_fault(ip_interface(network.dns)) if network.dns.version == 6 else "is no IPv6 address"
+            fault := address_fault(ip_interface(network.dns)) if network.dns.version == 6
+            else Sentence("is not an IPv6 address")
         ):
             yield Finding("dns", Sentence("The DNS server %(dns)s %(fault)s.", dns=network.dns, fault=fault),
-                          "Enter its IPv6 address.", f"{where}.dns")
+                          Sentence("Enter its IPv6 address."), f"{where}.dns")
         advertised[network.port] += bool(network.advertise)
         if network.advertise and advertised[network.port] == MAX_ADVERTISED + 1:
             yield Finding("count",
-                          Sentence("More than %(limit)s networks on %(port)s are advertised.",
-                                   limit=MAX_ADVERTISED, port=network.port),
-                          "Switch router advertisements off for some.", f"{where}.advertise")
+                          Sentence("More than %(limit)s networks on %(port)s are advertised.", limit=MAX_ADVERTISED,
+                                   port=network.port),
+                          Sentence("Switch router advertisements off for some of them."), f"{where}.advertise")
 
 
 def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
@@ -244,31 +250,35 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
     for at, route in enumerate(settings.routes):
         where, target = f"routes.{at}", route.destination
         if route.port is not None and not PORT_NAME.fullmatch(route.port):
-            yield Finding("port_missing", "No network port is chosen.", "Choose one.", f"{where}.port")
+            yield Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."),
+                          f"{where}.port")
         if target.is_multicast or target.is_loopback or target.is_link_local:
-            yield Finding("destination", Sentence("There is no route to %(target)s.", target=target),
-                          "Enter a network elsewhere.", f"{where}.destination")
+            yield Finding("destination", Sentence("%(target)s is not a valid destination for a route.", target=target),
+                          Sentence("Enter a different network."), f"{where}.destination")
         elif any(target.network_address in link and target.prefixlen >= link.prefixlen for link in links):
             yield Finding("destination",
-                          Sentence("%(target)s is in the network of a link between the two gateways: with this route "
-                                   "they would lose each other there.", target=target),
-                          "Remove the route, or enter a network elsewhere. The gateways need no route to each other.",
+                          Sentence("%(target)s is in the network of a link between the gateways. This route would "
+                                   "break that link.", target=target),
+                          Sentence("Remove the route, or enter a different network. The gateways need no route to each "
+                                   "other."),
                           f"{where}.destination")
         elif target in seen:
-            yield Finding("duplicate", Sentence("There are two routes to %(target)s.", target=target), "Remove one.",
-                          f"{where}.destination")
+            yield Finding("duplicate", Sentence("There are two routes to %(target)s.", target=target),
+                          Sentence("Remove one of the two entries."), f"{where}.destination")
         seen.add(target)
         if route.via.version != target.version:
-            yield Finding("via", Sentence("%(via)s is no router for %(target)s.", via=route.via, target=target),
-                          "Use one of the two families.", f"{where}.via")
+            yield Finding("via", Sentence("%(via)s cannot be the router for %(target)s.", via=route.via, target=target),
+                          Sentence("Use IPv4 for both or IPv6 for both."), f"{where}.via")
         elif (found := router_of(settings, route)) is not None:
             if fault := address_fault(ip_interface(f"{route.via}/{found[1].network.prefixlen}")):
                 yield Finding("via", Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),
-                              "Enter the router's address.", f"{where}.via")
+                              Sentence("Enter the router's address."), f"{where}.via")
         else:
             yield Finding("via",
-                          Sentence("The router %(via)s is in none of the shared networks%(value)s.",
-                                   via=route.via, value=f" on {route.port}" if route.port else ""),
-                          "Add its network first. A route through a gateway's own network belongs in its network "
-                          "settings.",
+                          Sentence("The router %(via)s is not in a shared network on %(port)s.", via=route.via,
+                                   port=route.port)
+                          if route.port
+                          else Sentence("The router %(via)s is not in a shared network.", via=route.via),
+                          Sentence("Add the router's network first. A route through a gateway's own network belongs in "
+                                   "that gateway's network settings."),
                           f"{where}.via")

@@ -55,7 +55,7 @@ class _NetworkForm(EntryForm):
 
 
 class NetworkForm(_NetworkForm):
-    """Add or change a subscriber network."""
+    """Add or change a guest network."""
 
     address = StringField(filters=[clean])
     name = StringField(filters=[clean])
@@ -128,7 +128,7 @@ class NetworksPage(EntryPage):
     def remove(self, name: str = "") -> Answer:
         """Remove the ticked entries."""
         if not (names := request.form.getlist("names")[: 2 * PAGE]):
-            raise RequestRefused(_("Nothing was ticked."), _("Go back, and tick what shall be removed."))
+            raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))
         return self.save_removal(lambda: edit.removed(self.settings, names))
 
     def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:

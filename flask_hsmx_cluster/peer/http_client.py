@@ -16,19 +16,21 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from ..control import MAX_MESSAGE
-from ..errors import PeerUnavailable, RequestRefused
+from ..errors import PeerUnavailable, RequestRefused, cause_of
 from ..http_tls import read_body
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 
 CONNECT_TIMEOUT_S = 1.0
 #: TCP's segment size in both directions, bytes. Every link carries it, so requests pass an MTU black hole.
 MSS = 536
+#: Nothing listens on a TCP port, or a firewall rejects the connection. Peers of every version compare this text.
+REFUSED = Sentence("connection refused")
 
-_WHAT_TO_DO = "Is the other gateway on, its web app running, and its port open in the firewall?"
-_IF_STALLED = (
-    "The other gateway is on: it has taken the connection. Its web app may hang or be overloaded, or the link drops "
-    "packets: compare the MTU of both ports and of the switches between them."
-)
+_WHAT_TO_DO = Sentence("Check that the other gateway is on, that its web app is running, and that its firewall allows "
+                       "the web app's TCP port.")
+_IF_STALLED = (Sentence("The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
+                        "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
+                        "between them."))
 
 
 @dataclass(frozen=True)
@@ -141,9 +143,11 @@ class _Attempts(ExitStack):
         """Return why there is no answer."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
-        why = "; ".join(f"{route.remote}: {_reason(error)}" for route, error in self._errors.items())
+        why = joined((Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
+                      for route, error in self._errors.items()), "; ")
         stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
-        return PeerUnavailable(Sentence("The other gateway did not answer (%(why)s).", why=why or "no link to it"),
+        return PeerUnavailable(Sentence("The other gateway did not answer (%(why)s).",
+                                        why=why or Sentence("there is no link to it")),
                                _IF_STALLED if stalled else _WHAT_TO_DO)
 
 
@@ -180,8 +184,8 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
     except ValueError:
         usable = False
     if not usable:
-        raise RequestRefused(Sentence("%(text)s is not an address of a gateway.", text=repr(text[:60])),
-                             "Enter one like 192.0.2.1 or 192.0.2.1:8080.")
+        raise RequestRefused(Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
+                             Sentence("Enter an address such as 192.0.2.1 or 192.0.2.1:8080."))
     return str(address), port
 
 
@@ -221,21 +225,21 @@ def _source(route: PeerRoute) -> tuple[str, int] | None:
 
 def _answer(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
-        raise PeerUnavailable(
-            Sentence("The other gateway's web app answered %(status)s.", status=response.status),
-            "Is its agent running, and its cluster extension at the same URL?",
-        )
+        raise PeerUnavailable(Sentence("The other gateway's web app answered with HTTP status %(status)s.",
+                                       status=response.status),
+                              Sentence("Check that its agent is running and that its cluster pages are at the same URL "
+                                       "as on this gateway."))
     body = read_body(response, MAX_MESSAGE + 1)
     if len(body) > MAX_MESSAGE:
-        raise PeerUnavailable("The other gateway's answer is too long.", _WHAT_TO_DO)
+        raise PeerUnavailable(Sentence("The other gateway's answer is too long."), _WHAT_TO_DO)
     if response.length:
-        raise PeerUnavailable("The other gateway's answer was cut off.", _WHAT_TO_DO)
+        raise PeerUnavailable(Sentence("The other gateway's answer was cut off."), _WHAT_TO_DO)
     return body
 
 
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
-        return "no answer in time"
-    if isinstance(error, OSError) and error.strerror:
-        return error.strerror.lower()
-    return type(error).__name__
+        return Sentence("no answer in time")
+    if isinstance(error, ConnectionRefusedError):
+        return REFUSED
+    return cause_of(error) if isinstance(error, OSError) else Sentence("the answer is not valid HTTP")

@@ -63,8 +63,9 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
     :raises ChecksFailed: they are malformed; the finding names the field.
     """
     if not isinstance(data, dict) or not set(data) <= set(LINK_KINDS):
-        raise ChecksFailed([Finding("malformed", "The ports and addresses of the links cannot be read.",
-                                    "Give port and address of each link: sync, backup, service.")])  # fmt: skip
+        raise ChecksFailed([Finding("malformed", Sentence("The links' interfaces and addresses are invalid."),
+                                    Sentence("Give an interface and an address for each link: sync, backup, "
+                                             "service."))])
     ends: dict[LinkKind, LinkEnd] = {}
     for kind in LINK_KINDS:
         end = data.get(kind)
@@ -76,14 +77,9 @@ def ends_from(data: Any) -> dict[LinkKind, LinkEnd]:
                 raise ValueError("port")
         except (KeyError, TypeError, ValueError):
             raise ChecksFailed(
-                [
-                    Finding(
-                        "address",
-                        Sentence("The %(kind)s link's port or address cannot be read.", kind=kind),
-                        "Enter a port and an address with prefix length, for example 192.0.2.10/24.",
-                        f"ends.{kind}.address",
-                    )
-                ]
+                [Finding("address", Sentence("The %(kind)s link's interface or address is invalid.", kind=kind),
+                         Sentence("Enter an interface and an address with prefix length, for example 192.0.2.10/24."),
+                         f"ends.{kind}.address")],
             ) from None
         ends[kind] = LinkEnd(port, address)
     return ends
@@ -150,10 +146,9 @@ class Creator:
         """
         heads = self._cluster.require_heads()
         if self._cluster.has_peer(heads):
-            raise RequestRefused(
-                "The cluster has two gateways already.",
-                "Let the other one leave first. If it is gone for good: `flask cluster replace`, or on the page.",
-            )
+            raise RequestRefused(Sentence("The cluster already has two gateways."),
+                                 Sentence("Let the other gateway leave first. If it has failed permanently, replace it "
+                                          "on the status page or with `flask cluster replace`."))
         code = pairing.new_code()
         state = PairingState(pairing.code_hash(code), boot_time_s() + pairing.LIFETIME_S)
         with self._lock:
@@ -202,12 +197,10 @@ class Creator:
         return self._offerer
 
     def _on_wrong_code(self) -> None:
-        self._cluster.store.record(
-            "pairing_attempt",
-            "warning",
-            "A wrong pairing code was sent to this gateway.",
-            ["the right one is still good", "further wrong ones are not recorded until a new code is shown"],
-        )
+        self._cluster.store.record("pairing_attempt", "warning",
+                                   Sentence("A wrong pairing code was sent to this gateway."),
+                                   [Sentence("the correct code is still valid"),
+                                    Sentence("further wrong codes are not recorded until a new code is shown")])
 
     def _handle(self, joiner: str, payload: bytes) -> bytes:
         """Answer a request of a joiner that knows the code; never raises."""
@@ -228,12 +221,16 @@ class Creator:
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
         except (ValueError, KeyError, TypeError, AttributeError) as error:
-            log.warning("A joining gateway sent what cannot be understood: %r", error)
-            refused = RequestRefused("The other gateway does not understand the request.", "Update its firmware.")
+            log.warning("A joining gateway sent an invalid request: %r", error)
+            refused = RequestRefused(Sentence("The other gateway does not understand the request."),
+                                     Sentence("Update its firmware."))
             answer = {"ok": False, "error": refused.as_dict()}
         except Exception:
-            log.exception("A step of forming failed")
-            refused = RequestRefused("The other gateway failed to carry out the request.", "See its agent's log.")
+            log.exception("A pairing step failed")
+            refused = RequestRefused(
+                Sentence("The other gateway could not complete the request."),
+                Sentence("For details, run `journalctl -u hsmx-cluster-agent` on the other gateway."),
+            )
             answer = {"ok": False, "error": refused.as_dict()}
         return json.dumps(with_keys(answer)).encode()
 
@@ -382,7 +379,8 @@ class Creator:
 
     def _guest_of(self, joiner: str) -> _Guest:
         if self._guest is None or self._guest.facts.node_id != joiner:
-            raise RequestRefused("Another gateway has begun to join meanwhile.", "Repeat it there or here.")
+            raise RequestRefused(Sentence("Another gateway has started to join in the meantime."),
+                                 Sentence("Join again from the gateway that you want in the cluster."))
         return self._guest
 
     def _settings_with(self, guest: _Guest) -> Settings:

@@ -60,7 +60,8 @@ class _Conversation:
         try:
             return result_from_dict(read_json(answer))
         except ValueError:
-            raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?") from None
+            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
+                                Sentence("Check that both gateways run current firmware.")) from None
 
     def _send(self, data: bytes, tries: int) -> bytes:
         for left in reversed(range(tries)):
@@ -102,7 +103,8 @@ class Joining:
                 settings = with_joiner(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
                 member = reply["member"] is True
             except (KeyError, ValueError):
-                raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?") from None
+                raise PairingFailed(Sentence("The other gateway's answer is invalid."),
+                                    Sentence("Check that both gateways run current firmware.")) from None
             report = self._preflight(channel, own, creator, settings, member)
             if report.blocking:
                 with suppress(ClusterError):
@@ -155,11 +157,8 @@ class Joining:
             *checks.check_heartbeat_port(addresses, own.heartbeat_port),
         ]
         if "sync" not in ends:
-            findings.append(
-                Finding(
-                    "sync_missing", "There is no synchronisation link.", "Choose this gateway's port.", "ends.sync.port"
-                )
-            )
+            findings.append(Finding("sync_missing", Sentence("There is no sync link."),
+                                    Sentence("Choose this gateway's interface for the sync link."), "ends.sync.port"))
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
 
@@ -212,7 +211,8 @@ class Joining:
                     own.name, self._data.layouts(names), creator.name, theirs
                 )
         except (KeyError, ValueError):
-            raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?") from None
+            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
+                                Sentence("Check that both gateways run current firmware.")) from None
         yield from replication_preflight.check_port(
             routes_between(settings, own.node_id, creator.node_id), there.port, creator.name
         )
@@ -229,7 +229,8 @@ class Joining:
             heard = window.result()
         peer_heard = channel.ask("echo_result").get("heard", [])
         if not isinstance(peer_heard, list):
-            raise PairingFailed("The other gateway's answer cannot be read.", "Are both up to date?")
+            raise PairingFailed(Sentence("The other gateway's answer is invalid."),
+                                Sentence("Check that both gateways run current firmware."))
         return heard, [str(kind) for kind in peer_heard]
 
     def _agree(self, channel: _Conversation, settings: Settings, host: str, port: int) -> None:
@@ -246,7 +247,8 @@ class Joining:
         if facts is None or revision.settings != settings:
             with suppress(ClusterError):
                 channel.ask("abort", tries=1)
-            raise PairingFailed("The other gateway's settings have changed meanwhile.", "Repeat the join.")
+            raise PairingFailed(Sentence("The other gateway's settings changed in the meantime."),
+                                Sentence("Join again."))
         digest = revision.digest
         self._cluster.store.begin_joining(revision, keys, retired, facts, host, port)
         try:
@@ -264,20 +266,20 @@ class Joining:
         facts = cluster.store.peer()
         if facts is None:
             cluster.store.forget_cluster()
-            return "given up: it is not known whom to ask"
+            return "given up: the other gateway is unknown"
         between = routes_between(revision.settings, cluster.node_id, facts.node_id)
         routes = (PeerRoute("", host), *between.values())
         target = Recipient(facts.node_id, port, routes, cluster.store.keys())
         try:
             answer = self._rpc.ask("joined", timeout_s=4.0, target=target, digest=revision.digest)
         except PeerUnavailable as error:
-            raise PeerUnavailable(
-                Sentence("Both agreed, but the other gateway's last answer is missing: %(why)s", why=error.message),
-                "This gateway goes on asking and joins by itself; or repeat the join.",
-            ) from None
+            raise PeerUnavailable(Sentence("Both gateways agreed, but the other gateway's final confirmation is "
+                                           "missing: %(why)s", why=error.message),
+                                  Sentence("This gateway keeps asking and joins automatically. You can also join "
+                                           "again.")) from None
         if answer.get("member") is not True:
             cluster.store.forget_cluster()
-            return "given up: the other gateway has not put it in force"
+            return "given up: the other gateway has not applied the join"
         self._come_into_force(Heads(revision, peer_digest=revision.digest))
         return "joined"
 
@@ -297,7 +299,9 @@ class Joining:
             cluster.store.finish_joining(heads)
         peer = cluster.store.peer()
         cluster.store.record("joined", "info",
-                             Sentence("This gateway has joined %(name)s.", name=peer.name if peer else "a cluster"))
+                             Sentence("This gateway has joined %(name)s.", name=peer.name)
+                             if peer
+                             else Sentence("This gateway has joined a cluster."))
 
 
 def _key(data: Any) -> Key:

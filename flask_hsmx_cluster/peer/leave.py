@@ -58,19 +58,18 @@ class Leaving:
                 raise RequestRefused(Sentence("This gateway could not leave: %(why)s", why=error.message),
                                      error.remedy) from None
             informed = other is not None and self._tell(other)
-            cluster.store.record(
-                "left", "info", "This gateway has left the cluster.", [] if informed else ["the other one was not told"]
-            )
+            cluster.store.record("left", "info", Sentence("This gateway has left the cluster."),
+                                 [] if informed else [Sentence("the other gateway was not notified")])
             return {"left": True, "peer_informed": informed}
 
     def _give_up_joining(self, force: bool) -> dict[str, Any]:
         if not force:
-            raise RequestRefused(
-                "This gateway has not joined yet: it waits for the other gateway's last answer.",
-                "It asks again by itself. If the other one is gone for good: `flask cluster leave --force`.",
-            )
+            raise RequestRefused(Sentence("This gateway has not joined yet. It is waiting for the other gateway's "
+                                          "final confirmation."),
+                                 Sentence("It keeps asking automatically. If the other gateway has failed permanently, "
+                                          "run `flask cluster leave --force`."))
         self._cluster.store.forget_cluster()
-        self._cluster.store.record("left", "info", "This gateway no longer waits to join a cluster.")
+        self._cluster.store.record("left", "info", Sentence("Joining the cluster was cancelled."))
         return {"left": True, "peer_informed": False}
 
     def _take_leave(self, force: bool) -> Recipient | None:
@@ -83,18 +82,19 @@ class Leaving:
         except ClusterError as error:
             if force:
                 return None
-            raise PeerUnavailable(
-                Sentence("The other gateway would not know that this one has left: %(why)s", why=error.message),
-                "Repeat when it can be reached. If it is gone for good, replace it: `flask cluster replace`, or on the "
-                "page. If this one leaves by force while the other is off, nobody serves any more.",
-            ) from None
+            raise PeerUnavailable(Sentence("The other gateway cannot be notified that this gateway is leaving: %(why)s",
+                                           why=error.message),
+                                  Sentence("Try again when it is reachable. If it has failed permanently, replace it "
+                                           "on the status page or with `flask cluster replace`. If you force this "
+                                           "gateway to leave while the other gateway is off, no gateway serves "
+                                           "guests.")) from None
         if self._cluster.role() == "active":
             try:
                 self._hand_over()
             except RequestRefused as error:
                 if not force:
                     raise RequestRefused(Sentence("The other gateway cannot take over: %(why)s", why=error.message),
-                                         "Mend that, or leave by force.") from None
+                                         Sentence("Fix the problem, or force this gateway to leave.")) from None
         return other
 
     def _tell(self, other: Recipient) -> bool:
@@ -102,7 +102,7 @@ class Leaving:
         try:
             self._rpc.ask("left", target=other)
         except ClusterError as error:
-            log.warning("The other gateway was not told that this one has left: %s", error.message)
+            log.warning("The other gateway was not notified that this gateway has left: %s", error.message)
             return False
         return True
 
@@ -120,15 +120,17 @@ class Leaving:
         with cluster.change():
             peer = cluster.require_heads().applied.settings.peer_of(cluster.node_id)
             if peer is None:
-                raise RequestRefused("There is no other gateway in the cluster.", "Show a pairing code instead.")
+                raise RequestRefused(Sentence("There is no other gateway in the cluster."),
+                                     Sentence("Show a pairing code instead."))
             if sign := self._sign_of_life():
-                raise RequestRefused(Sentence("%(name)s is not dead: %(sign)s.", name=peer.name, sign=sign),
-                                     "Switch it off first, or let it leave the cluster in order.")
+                raise RequestRefused(Sentence("%(name)s is still running: %(sign)s.", name=peer.name, sign=sign),
+                                     Sentence("Switch it off first, or let it leave the cluster."))
             self._go_on_alone(peer.node_id)
             cluster.store.record("replaced", "warning",
-                                 Sentence("%(name)s was taken out of the cluster: another gateway is to take its "
-                                          "place.", name=peer.name),
-                                 ["the cluster has a new key, so that it cannot come back by itself"])
+                                 Sentence("%(name)s was removed from the cluster so that another gateway can replace "
+                                          "it.", name=peer.name),
+                                 [Sentence("the cluster has a new key, so the removed gateway cannot rejoin "
+                                           "automatically")])
             return {**self._creator.new_code(), "replaced": peer.name}
 
     def _sign_of_life(self) -> str:
@@ -137,18 +139,19 @@ class Leaving:
         snapshot = cluster.heartbeat.snapshot()
         heard = [path["name"] for path in snapshot["paths"] if path["state"] == "up"]
         if heard or (snapshot["peer"] and snapshot["peer"]["role"] != "unknown"):
-            return Sentence("it is heard on %(heard)s", heard=heard[0]) if heard else "it is heard"
+            return Sentence("its heartbeats arrive on %(heard)s",
+                            heard=heard[0]) if heard else Sentence("its heartbeats arrive")
         for vip in cluster.require_heads().applied.settings.virtual_ips:
             address = str(vip.address.ip)
             if cluster.heartbeat.probe_address(vip.port, address, PROBE_S):
-                return Sentence("something else answers at %(address)s", address=address)
+                return Sentence("another machine answers at %(address)s", address=address)
         try:
             self._rpc.ask("hello", timeout_s=2.0)
         except Replaced:
             pass  # that is an answer, too
         except ClusterError:
             return ""
-        return "its agent answers"
+        return Sentence("its agent answers")
 
     def _go_on_alone(self, other: str) -> str:
         """Go on without the peer, with a new key: it knows the old one. Return its name."""
@@ -164,4 +167,4 @@ class Leaving:
             cluster.store.set_peer(None)  # first: the key change must not be left half done
             cluster.store.set_pairing(None)
             cluster.put_in_force(Heads(revision, lineage), keys=[key])
-        return gone.name if gone else "The other gateway"
+        return gone.name if gone else Sentence("The other gateway")

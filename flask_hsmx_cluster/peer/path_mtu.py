@@ -22,7 +22,7 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..settings.values import between, read
 from .rpc import PeerRPC
 
@@ -183,14 +183,14 @@ class PathMtu(Manager):
     def alarms(self) -> list[Alarm]:
         """Return an alarm for each path that drops large packets."""
         with self._lock:
-            return [
-                Alarm(f"mtu_{name}", "warning",
-                      Sentence("Large packets are lost over %(name)s. %(losses)s", name=name, losses=" ".join(losses)),
-                      Sentence("Give port %(port)s the same MTU on both gateways, and let every switch between them "
-                               "pass that size. Or lower the MTU on both to what arrives.", port=probe.port))
-                for name, probe in self._probes.items()
-                if (losses := list(self._losses(name)))
-            ]  # fmt: skip
+            return [Alarm(f"mtu_{name}", "warning",
+                          Sentence("Large packets are lost over %(name)s. %(losses)s", losses=joined(losses),
+                                   name=name),
+                          Sentence("Give interface %(port)s the same MTU on both gateways, and allow that size on "
+                                   "every switch between them. Or lower the MTU on both gateways to the size that "
+                                   "arrives.", port=probe.port))
+                    for name,
+                    probe in self._probes.items() if (losses := list(self._losses(name)))]
 
     def findings(self) -> list[Finding]:
         """Measure now, and return the alarms as warnings of a preflight."""
@@ -202,8 +202,9 @@ class PathMtu(Manager):
         own, peer = self._cluster.config.node_name, self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
             if (reading := readings.get(name)) and reading.black_hole:
-                yield (f"From {sender} to {receiver} packets of {reading.arrived} bytes arrive, "
-                       f"those of {reading.sent} do not.")  # fmt: skip
+                yield (Sentence("From %(sender)s to %(receiver)s, packets of %(arrived)s bytes arrive, but packets of "
+                                "%(sent)s bytes do not.", sender=sender, receiver=receiver, arrived=reading.arrived,
+                                sent=reading.sent))
 
     # -- measuring --------------------------------------------------------------------------------------------
 
@@ -211,7 +212,7 @@ class PathMtu(Manager):
         """Measure what arrives here; a periodic job. Returns its result in words."""
         with self._measuring:
             if not (probes := self._living_paths()):
-                return "no other gateway is heard"
+                return "no heartbeats from another gateway"
             try:
                 found = self._round(probes)
                 for _ in range(ROUNDS - 1):
@@ -252,7 +253,8 @@ class PathMtu(Manager):
                 sent = {name: read(_Size, reply["sent"][name]) for name in tokens if name in reply["sent"]}
                 self._note(self._outbound, _readings(reply["found"]))
             except (AttributeError, KeyError, TypeError, ValueError):
-                raise PeerUnavailable("The other gateway's answer cannot be read.", "Are both up to date?") from None
+                raise PeerUnavailable(Sentence("The other gateway's answer is invalid."),
+                                      Sentence("Check that both gateways run current firmware.")) from None
             deadline = time.monotonic() + LATE_S
             return {
                 name: MtuReading(mtu, arrived)
@@ -265,7 +267,8 @@ class PathMtu(Manager):
             tokens = {name: bytes.fromhex(token)[:_TOKEN] for name, token in arguments["tokens"].items()}
             found = _readings(arguments["found"])
         except (AttributeError, KeyError, TypeError, ValueError):
-            raise RequestRefused("The request for probes cannot be read.", "Are both gateways up to date?") from None
+            raise RequestRefused(Sentence("The request for MTU probes is invalid."),
+                                 Sentence("Check that both gateways run current firmware.")) from None
         sent = {}
         for name, probe in self._living_paths().items():
             if name in tokens:

@@ -38,7 +38,7 @@ def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
     return Finding("virtual_ip_in_use",
                    Sentence("Another machine (%(macs)s) answers for the virtual IP %(ip)s on %(port)s.",
                             macs=", ".join(macs[:3]), ip=vip.address.ip, port=vip.port),
-                   "Choose a free address, or take it away from that machine.", f"virtual_ips.{at}.address")
+                   Sentence("Choose a free address, or remove it from that machine."), f"virtual_ips.{at}.address")
 
 
 def check_new_ports(
@@ -52,12 +52,10 @@ def check_new_ports(
     for at, vip in enumerate(settings.virtual_ips):
         for node in settings.nodes if vip.port not in former else ():
             if any(port["name"] == vip.port and not port["carrier"] for port in ports.get(node.node_id, ())):
-                yield Finding(
-                    "no_carrier",
-                    Sentence("The port %(port)s of %(name)s has no carrier.", port=vip.port, name=node.name),
-                    "Plug in its cable, and see whether the other end is on.",
-                    f"virtual_ips.{at}.port",
-                )
+                yield Finding("no_carrier",
+                              Sentence("Interface %(port)s of %(name)s has no carrier.", port=vip.port, name=node.name),
+                              Sentence("Connect its cable, and check that the device at the other end is on."),
+                              f"virtual_ips.{at}.port")
 
 
 #: Maximum number of new addresses probed per port. Probing that many takes ten seconds.
@@ -81,7 +79,7 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
     try:
         answered = probe(wanted)
     except NetworkError as error:
-        text = Sentence("The new addresses cannot be looked for: %(why)s", why=error.message)
+        text = Sentence("The new addresses cannot be checked for conflicts: %(why)s", why=error.message)
         yield Finding("probe_failed", text, error.remedy, new[0][0])
         return
     for where, entry in new:
@@ -89,7 +87,7 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
             yield Finding("address_in_use",
                           Sentence("Another machine (%(macs)s) answers for %(ip)s on %(port)s.",
                                    macs=", ".join(macs[:3]), ip=entry.address.ip, port=entry.port),
-                          "Choose a free address, or take it away from that machine.", f"{where}.address")
+                          Sentence("Choose a free address, or remove it from that machine."), f"{where}.address")
 
 
 def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:

@@ -1,4 +1,4 @@
-"""Preflight checks, which run on both gateways before any change. ``docs/preflight.md`` lists them.
+"""Preflight checks, which run on both gateways before any change. docs/troubleshooting.md lists them.
 
 Pure functions evaluate the gathered :class:`Facts`. Each network probe (a virtual IP's owner, heartbeats in each
 direction, the web ports) has its own function. A gateway checks itself and its view of the peer.
@@ -40,26 +40,26 @@ ECHO_INTERVAL_S = 0.05
 
 #: The label of each check in the report.
 CHECKS = {
-    "settings": "The settings make sense",
-    "carrier": "Every port used has a cable",
-    "virtual_ip": "No other machine uses a virtual IP",
-    "heartbeat_port": "The heartbeat port is free",
-    "disk": "There is room in the state directory",
-    "membership": "Neither gateway is in another cluster",
-    "versions": "Both gateways understand each other",
-    "clock": "Both clocks agree",
-    "image": "What must differ between the two systems does",
-    "port_names": "Both gateways have the same port names",
-    "same_network": "Both gateways are on the virtual IP's network",
-    "http": "Both web apps reach each other",
-    "heartbeats": "Heartbeats pass in both directions",
-    "firewall": "Only the other gateway reaches the ports between the two",
-    "ports": "The ports between the gateways are open in both directions",
-    "path_mtu": "Large packets pass between the gateways",
-    "managers": "Nothing else configures the shared ports",
-    "files": "Files can be copied from and to this gateway",
-    "arbiter": "The arbiter answers this gateway",
-    "database": "Both databases can be kept as one",
+    "settings": Sentence("The settings are valid"),
+    "carrier": Sentence("Every interface in use has a carrier"),
+    "virtual_ip": Sentence("No other machine uses a virtual IP"),
+    "heartbeat_port": Sentence("The UDP port for heartbeats is free"),
+    "disk": Sentence("There is room in the state directory"),
+    "membership": Sentence("Neither gateway is in another cluster"),
+    "versions": Sentence("Both gateways use compatible protocols"),
+    "clock": Sentence("Both clocks agree"),
+    "image": Sentence("The gateways have different machine IDs and SSH host keys"),
+    "port_names": Sentence("Both gateways have the same interface names"),
+    "same_network": Sentence("Both gateways are on the virtual IP's network"),
+    "http": Sentence("Both web apps reach each other"),
+    "heartbeats": Sentence("Heartbeats pass in both directions"),
+    "firewall": Sentence("Only the other gateway can reach the cluster's TCP/UDP ports"),
+    "ports": Sentence("The cluster's TCP/UDP ports are open in both directions"),
+    "path_mtu": Sentence("Large packets pass between the gateways"),
+    "managers": Sentence("No other program configures the shared interfaces"),
+    "files": Sentence("Files can be copied from and to this gateway"),
+    "arbiter": Sentence("The arbiter answers this gateway"),
+    "database": Sentence("The databases can be replicated"),
 }
 
 
@@ -156,11 +156,9 @@ def check_disk(state_dir: str) -> Iterator[Finding]:
     """Check the free disk space for the node store."""
     free = shutil.disk_usage(state_dir).free
     if free < MIN_DISK_FREE:
-        yield Finding(
-            "disk_space",
-            Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
-            "Free at least 50 MB on this gateway.",
-        )
+        yield Finding("disk_space",
+                      Sentence("Only %(mb)s MB are free in %(state_dir)s.", mb=free // 1000000, state_dir=state_dir),
+                      Sentence("Free at least 50 MB on this gateway."))
 
 
 def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Finding]:
@@ -172,10 +170,10 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 yield Finding("heartbeat_port_in_use",
-                              Sentence("Another program uses UDP port %(port)s on %(address)s.",
-                                       port=port, address=address),
-                              Sentence("Stop it (`ss -lunp sport = %(port)s` names it), or set "
-                                       "HSMX_CLUSTER_HEARTBEAT_PORT on both.", port=port))
+                              Sentence("Another program uses UDP port %(port)s on %(address)s.", port=port,
+                                       address=address),
+                              Sentence("Stop that program (`ss -lunp sport = %(port)s` shows it), or set "
+                                       "HSMX_CLUSTER_HEARTBEAT_PORT on both gateways.", port=port))
 
 
 def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joining: bool) -> Iterator[Finding]:
@@ -187,12 +185,9 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joini
             used.setdefault(link.ends[node_id].port, joining)
     for name, blocking in used.items():
         if name in by_name and not by_name[name]["carrier"]:
-            yield Finding(
-                "no_carrier",
-                Sentence("The port %(name)s has no carrier.", name=name),
-                "Plug in its cable, and see whether the other end is on.",
-                blocking=blocking,
-            )
+            yield Finding("no_carrier", Sentence("Interface %(name)s has no carrier.", name=name),
+                          Sentence("Connect its cable, and check that the device at the other end is on."),
+                          blocking=blocking)
 
 
 # -- the pair -------------------------------------------------------------------------------------------------
@@ -201,15 +196,12 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[Port], joini
 def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
     """Is either gateway in a cluster already?"""
     if own_in_cluster:
-        yield Finding(
-            "already_in_cluster", "This gateway is in a cluster already.", "Leave that cluster first, on this gateway."
-        )
+        yield Finding("already_in_cluster", Sentence("This gateway is already in a cluster."),
+                      Sentence("Let this gateway leave that cluster first."))
     if peer.in_cluster:
-        yield Finding(
-            "already_in_cluster",
-            Sentence("%(name)s is in a cluster with another gateway already.", name=peer.name),
-            "Leave that cluster first, on that gateway.",
-        )
+        yield Finding("already_in_cluster",
+                      Sentence("%(name)s is already in a cluster with another gateway.", name=peer.name),
+                      Sentence("Let that gateway leave its cluster first."))
 
 
 def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
@@ -224,15 +216,16 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
                       Sentence("Update %(name)s (firmware %(firmware)s).", name=older.name, firmware=older.firmware))
     elif own.firmware != peer.firmware:
         yield Finding("firmware_differs",
-                      Sentence("%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.",
-                               name=own.name, firmware=own.firmware, peer=peer.name, peer_firmware=peer.firmware),
-                      "They work together; bring both to the same firmware soon.", blocking=False)
+                      Sentence("%(name)s runs firmware %(firmware)s, %(peer)s runs %(peer_firmware)s.", name=own.name,
+                               firmware=own.firmware, peer=peer.name, peer_firmware=peer.firmware),
+                      Sentence("These versions work together, but update both gateways to the same firmware soon."),
+                      blocking=False)
     if own.heartbeat_port != peer.heartbeat_port:
         yield Finding("heartbeat_ports_differ",
                       Sentence("Heartbeats use UDP port %(heartbeat_port)s on %(name)s and %(peer)s on %(peer_name)s.",
                                heartbeat_port=own.heartbeat_port, name=own.name, peer=peer.heartbeat_port,
                                peer_name=peer.name),
-                      "Set HSMX_CLUSTER_HEARTBEAT_PORT alike on both.")
+                      Sentence("Set HSMX_CLUSTER_HEARTBEAT_PORT to the same value on both gateways."))
 
 
 def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
@@ -240,9 +233,12 @@ def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
     difference_s = peer.wall_s - own_wall_s
     if abs(difference_s) > CLOCK_DIFFERENCE_S:
         yield Finding("clock_difference",
-                      Sentence("The clock of %(name)s is %(seconds)s s %(value)s.", name=peer.name,
-                               seconds=f"{abs(difference_s):.0f}", value="ahead" if difference_s > 0 else "behind"),
-                      "Let both follow the same time server.", blocking=False)
+                      Sentence("The clock of %(name)s is %(seconds)s s ahead.", name=peer.name,
+                               seconds=f"{difference_s:.0f}")
+                      if difference_s > 0
+                      else Sentence("The clock of %(name)s is %(seconds)s s behind.", name=peer.name,
+                                    seconds=f"{-difference_s:.0f}"),
+                      Sentence("Use the same time server on both gateways."), blocking=False)
 
 
 def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
@@ -258,10 +254,11 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
             names = sorted(str(port["name"]) for port in facts.ports)
             if vip.port not in names:
                 yield Finding("port_names_differ",
-                              Sentence("%(name)s has no port %(port)s, on which the virtual IP %(ip)s shall be; it "
-                                       "has %(names)s.",
-                                       name=facts.name, port=vip.port, ip=vip.address.ip, names=", ".join(names[:12])),
-                              "Network ports must have the same names on both gateways: rename one, or choose another.",
+                              Sentence("%(name)s has no interface %(port)s for the virtual IP %(ip)s. Its interfaces "
+                                       "are: %(names)s.", name=facts.name, port=vip.port, ip=vip.address.ip,
+                                       names=", ".join(names[:12])),
+                              Sentence("Interfaces must have the same names on both gateways. Rename the interface, or "
+                                       "choose another."),
                               f"virtual_ips.{at}.port")
 
 
@@ -281,9 +278,9 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
             yield in_use(at, vip, strangers)
         elif not answered:
             yield Finding("not_same_network",
-                          Sentence("The virtual IP %(ip)s, which %(name)s has, is not seen from this gateway's "
-                                   "%(port)s: the two ports are not on the same network.",
-                                   ip=vip.address.ip, name=creator.name, port=vip.port),
+                          Sentence("The virtual IP %(ip)s on %(name)s does not answer on this gateway's %(port)s: the "
+                                   "two interfaces are not on the same network.", ip=vip.address.ip, name=creator.name,
+                                   port=vip.port),
                           Sentence("Check the cable, switch port and VLAN of %(port)s on both gateways.",
                                    port=vip.port),
                           f"virtual_ips.{at}.port")
@@ -305,10 +302,10 @@ def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerFacts) -> Iter
         if why := reachable(route, peer.http_port):
             yield Finding("http_unreachable",
                           Sentence("The web app of %(name)s cannot be reached at %(remote)s, TCP port %(http_port)s, "
-                                   "over the %(kind)s link: %(why)s.",
-                                   name=peer.name, remote=route.remote, http_port=peer.http_port, kind=kind, why=why),
-                          Sentence("Let %(local)s reach TCP port %(http_port)s in the firewall of %(name)s; check the "
-                                   "cable.", local=route.local, http_port=peer.http_port, name=peer.name),
+                                   "over the %(kind)s link: %(why)s.", name=peer.name, remote=route.remote,
+                                   http_port=peer.http_port, kind=kind, why=why),
+                          Sentence("Allow %(local)s to reach TCP port %(http_port)s in the firewall of %(name)s, and "
+                                   "check the cable.", local=route.local, http_port=peer.http_port, name=peer.name),
                           f"links.{kind}.{peer.node_id}.address")
 
 
@@ -332,11 +329,11 @@ def check_heartbeats(
         ):
             if not there:
                 yield Finding("heartbeat_unreachable",
-                              Sentence("Datagrams from %(sender)s to %(receiver)s, UDP port %(port)s, do not arrive "
-                                       "over the %(kind)s link.",
-                                       sender=sender, receiver=receiver, port=port, kind=kind),
-                              Sentence("Let %(source)s reach UDP port %(port)s in the firewall of %(receiver)s; check "
-                                       "the cable.", source=source, port=port, receiver=receiver),
+                              Sentence("Heartbeats from %(sender)s to %(receiver)s, UDP port %(port)s, do not arrive "
+                                       "over the %(kind)s link.", sender=sender, receiver=receiver, port=port,
+                                       kind=kind),
+                              Sentence("Allow %(source)s to reach UDP port %(port)s in the firewall of %(receiver)s, "
+                                       "and check the cable.", source=source, port=port, receiver=receiver),
                               f"links.{kind}.{peer.node_id}.address")
 
 

@@ -11,15 +11,13 @@ from ..agent.config import AgentConfig
 from ..errors import Finding
 from ..firewall.check import USES
 from ..firewall.rules import Service, Use, goes_over, services
-from ..peer.http_client import PeerRoute, reachable
+from ..peer.http_client import REFUSED, PeerRoute, reachable
 from ..sentence import Sentence
 from ..settings.values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
 
 #: Most ports of one gateway that are tried.
 MAX_SERVICES = 8
-#: The error if nothing listens on a port, or if a firewall rejects the connection.
-REFUSED = "connection refused"
 
 
 @dataclass(frozen=True)
@@ -53,7 +51,7 @@ def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> li
         thread.start()
     for thread in threads:
         thread.join(10)
-    return [Trial(kind, str(service.use), service.port, found.get(number, "no answer in time"))
+    return [Trial(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
             for number, (kind, _route, service) in enumerate(wanted)]
 
 
@@ -72,12 +70,12 @@ def check_tried(
             continue
         route, what = routes[trial.kind], USES[Use(trial.use)]
         yield Finding("port_closed",
-                      Sentence("%(sender)s does not reach %(receiver)s at %(remote)s, TCP port %(port)s (%(what)s), "
-                               "over the %(kind)s link: %(why)s.", sender=sender, receiver=receiver,
-                               remote=route.remote, port=trial.port, what=what, kind=trial.kind, why=trial.why),
-                      Sentence("Let %(local)s reach TCP port %(port)s in the firewall of %(receiver)s; `flask cluster "
-                               "firewall rules` there prints the rule. See also whether the cable is in order, and "
-                               "the port's program runs.", local=route.local, port=trial.port, receiver=receiver),
+                      Sentence("%(sender)s cannot reach %(receiver)s at %(remote)s, TCP port %(port)s (%(what)s), over "
+                               "the %(kind)s link: %(why)s.", sender=sender, receiver=receiver, remote=route.remote,
+                               port=trial.port, what=what, kind=trial.kind, why=trial.why),
+                      Sentence("Allow %(local)s to reach TCP port %(port)s in the firewall of %(receiver)s (`flask "
+                               "cluster firewall rules` prints the rule there). Also check the cable, and that the "
+                               "service is running.", local=route.local, port=trial.port, receiver=receiver),
                       f"links.{trial.kind}", blocking=False)
 
 
@@ -103,11 +101,11 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
         if kind not in heard:
             yield Finding("port_closed",
                           Sentence("Heartbeats from %(sender)s to %(receiver)s do not arrive at %(remote)s, UDP port "
-                                   "%(port)s, over the %(kind)s link.",
-                                   sender=sender, receiver=receiver, remote=route.remote, port=port, kind=kind),
-                          Sentence("Let %(local)s reach UDP port %(port)s in the firewall of %(receiver)s; `flask "
-                                   "cluster firewall rules` there prints the rule. See also whether the cable is in "
-                                   "order.", local=route.local, port=port, receiver=receiver),
+                                   "%(port)s, over the %(kind)s link.", sender=sender, receiver=receiver,
+                                   remote=route.remote, port=port, kind=kind),
+                          Sentence("Allow %(local)s to reach UDP port %(port)s in the firewall of %(receiver)s (`flask "
+                                   "cluster firewall rules` prints the rule there). Also check the cable.",
+                                   local=route.local, port=port, receiver=receiver),
                           f"links.{kind}", blocking=False)
 
 

@@ -12,6 +12,7 @@ from ..decision.health import DATABASE_AWAY_S
 from ..decision.model import NEVER, ArbiterUse
 from ..settings.model import Advanced, from_dict, timing_of
 from ..translate import gettext as _
+from ..translate import number
 
 
 @dataclass(frozen=True)
@@ -64,123 +65,111 @@ def promises(site: Site) -> list[Promise]:
 
 
 def at_most(seconds: float) -> str:
-    """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``while it lasts``."""
+    """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``until the fault ends``."""
     if seconds == NEVER:
-        return _("while it lasts")
+        return _("until the fault ends")
     if seconds == 0:
         return _("never")
     tenths = math.ceil(round(seconds * (100 if seconds < 1 else 10), 6))
-    return f"{tenths / 100:.2f} s" if seconds < 1 else f"{tenths / 10:.1f} s"
+    return f"{number(tenths / 100, 2) if seconds < 1 else number(tenths / 10, 1)} s"
 
 
 def conditions(site: Site) -> list[str]:
     """Return the assumptions behind the bounds."""
-    return [
-        _("Both gateways are healthy, and neither has started within the last seconds or is in maintenance."),
-        _("One thing breaks at a time. A frame that is lost by chance costs some milliseconds more."),
-        _("The machines are not overloaded: a gateway that gets no processor time answers later."),
-        _("A move because of ill health comes at most once in 60 s, doubling; a request of yours ends that wait."),
-        *((_("The arbiter answers both gateways."),) if site.arbiter else ()),
-    ]
+    return [_("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
+            _("Only one fault occurs at a time. Each randomly lost frame adds a few milliseconds."),
+            _("The machines are not overloaded. A gateway that gets no processor time reacts later."),
+            _("Failovers for health reasons are at least 60 s apart, and this interval doubles each time. A manual "
+              "failover resets it."),
+            *((_("The arbiter answers both gateways."),) if site.arbiter else ())]
 
 
 def limits(site: Site) -> list[str]:
     """Return the limit of any two-node cluster, and how this one behaves in a full partition."""
-    alone = _("This pair goes on serving then, on both. One wire that is left is enough to prevent it: a cable, or the "
-              "guests' network. When they hear each other again, the gateway that served guests stays, an alarm says "
-              "so, and what the other one wrote is kept aside in quarantine for you to look at.")  # fmt: skip
-    asked = _("This pair has one, the arbiter. Who does not hear the other one asks it, and one of the two serves. "
-              "Where the arbiter does not answer, both do.")  # fmt: skip
-    required = _("This pair has one, the arbiter, and must ask it. Who does not hear the other one serves only with "
-                 "its word: never two, but none where it does not answer.")  # fmt: skip
-    return [
-        _("If nothing at all passes between the two gateways, not over the cables and not over the guests' network, "
-          "and both reach guests, then neither can tell whether the other one is dead. No system of two can: it needs "
-          "a third party that says who may serve."),
-        {ArbiterUse.NONE: alone, ArbiterUse.ASKED: asked, ArbiterUse.REQUIRED: required}[site.arbiter],
-    ]  # fmt: skip
+    alone = _("In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
+              "cable or the guests' network. When contact is restored, the gateway that served guests stays active and "
+              "an alarm is raised. The other gateway's writes go to quarantine for you to review.")
+    asked = _("This cluster has an arbiter. A gateway that loses contact asks the arbiter, which lets only one gateway "
+              "serve. If the arbiter does not answer, both serve (split-brain).")
+    required = _("This cluster requires an arbiter. A gateway that loses contact serves only with the arbiter's "
+                 "permission. Split-brain cannot occur, but if the arbiter does not answer, neither gateway serves.")
+    return [_("If every connection between the gateways fails, including the guests' network, and both still reach "
+              "guests, neither can tell whether the other is dead. This is true of every two-node cluster: only a "
+              "third party can decide which gateway may serve."),
+            {ArbiterUse.NONE: alone, ArbiterUse.ASKED: asked, ArbiterUse.REQUIRED: required}[site.arbiter]]
 
 
 def _texts(site: Site) -> dict[Fault, tuple[str, str]]:
-    served_s = f"{relieved_s(site.timing):.1f}"
-    one_serves = _("The arbiter is asked, and lets one of them serve.")
+    served_s = number(relieved_s(site.timing), 1)
+    one_serves = _("The arbiter lets only one gateway serve.")
     return {
-        Fault.REQUEST: (
-            _("You ask for a fail-over, begin maintenance, or reboot the active gateway in good order"),
-            _("The active gateway gives the addresses up first, then the other one takes them.")),
-        Fault.RESTART: (
-            _("The active gateway's agent is restarted, for an upgrade for example"),
-            _("The addresses stay where they are, and the other one waits for the new agent.")),
-        Fault.POWER_OFF: (
-            _("The active gateway loses its power"),
-            _("The other one hears nothing, asks on every path at once, and takes over.")),
-        Fault.POWER_OFF_DIRECT: (
-            _("The same, with a cable straight from one gateway to the other"),
-            _("The cable goes dead with it: the other one asks at once.")),
-        Fault.POWER_BLINK: (
-            _("The same, but its machine is back before the other one has missed it"),
-            _("It has nothing any more and listens first. The other one asks its kernel, and takes over.")),
+        Fault.REQUEST: (_("You fail over, start maintenance, or reboot the active gateway cleanly"),
+                        _("The active gateway releases the virtual IPs, then the passive gateway takes them.")),
+        Fault.RESTART: (_("The active gateway's agent is restarted, for example for an upgrade"),
+                        _("The virtual IPs stay in place, and the passive gateway waits for the new agent.")),
+        Fault.POWER_OFF: (_("The active gateway loses power"),
+                          _("The passive gateway misses its heartbeats, probes every path at once, and takes over.")),
+        Fault.POWER_OFF_DIRECT: (_("Power loss, with a direct cable between the gateways"),
+                                 _("The cable loses its carrier, so the passive gateway probes immediately.")),
+        Fault.POWER_BLINK: (_("Power loss, and the gateway is back before the failure was detected"),
+                            _("The restarted gateway has no virtual IPs and is in its start-up delay. The passive "
+                              "gateway probes the virtual IPs and takes over.")),
         Fault.POWER_OFF_AFTER_STALL: (
-            _("The same, within an hour after its machine had stood still for a moment"),
-            _("A virtual machine that is paused looks like a dead one, so it is given more time.")),
-        Fault.RETURN: (
-            _("The gateway that had failed is back"),
-            _("It stays passive, and nothing moves. Only a preferred gateway gets the role back, once it has been well "
-              "for long enough.")),
-        Fault.LAN_CABLE: (
-            _("The active gateway's cable to the guests is pulled"),
-            _("It hands over to the healthier gateway.")),
-        Fault.DEAD_LAN: (
-            _("That cable is in, but nothing gets out: wrong VLAN, broken switch"),
-            _("The passive gateway asks for the address all the time, and says that nobody answers.")),
-        Fault.DEAF_LAN: (
-            _("That cable is in and what it sends arrives, but nothing comes in"),
-            _("The other one still hears it there, so it takes more unanswered questions until it is sure.")),
-        Fault.AGENT_DEAD: (
-            _("The active gateway's agent dies or hangs, and its machine lives"),
-            _("Guests are served on, for at most %(time)s s. Then its kernel drops the addresses, and the other "
-              "gateway takes them.", time=served_s)),
-        Fault.AGENT_THAWED: (
-            _("It hangs, and goes on in the moment in which its lease has run out"),
-            _("It gives the addresses up and listens first. The other one hears it again, and gives it that time.")),
-        Fault.PAUSE: (
-            _("The active gateway's whole machine stands still, and goes on later"),
-            _("The other one has taken over by then. With the next message one of the two gives way.")),
-        Fault.DATABASE: (
-            _("The active gateway's PostgreSQL dies"),
-            _("Guests are served on. It is found within 1 s, or 3 s if it hangs; what is written meanwhile fails or "
-              "waits. The role is handed over if it is away for %(away)s s: a restart moves nothing.",
-              away=f"{DATABASE_AWAY_S:g}")),
-        Fault.CABLES: (
-            _("The sync and backup cables are cut, both or in one direction"),
-            _("The guests' network still shows that the other gateway lives. Nothing moves.")),
-        Fault.PASSIVE: (
-            _("Any of this happens to the passive gateway"),
-            _("Nothing moves. A write waits for it for at most 0.6 s.")),
-        Fault.BOOT_TOGETHER: (
-            _("Both gateways start at the same time"),
-            _("Counted from the start of the later agent: both listen first, then one of them claims.")),
-        Fault.BOOT_ALONE: (
-            _("One gateway starts, and the other one is gone"),
-            _("Counted from the start of its agent. If its data may be older than the other one's it first waits as "
-              "long as “wait with older data” says.")),
-        Fault.TAKE_OVER: (
-            _("You end the wait of the passive gateway, and the other one is alive after all"),
-            _("It takes the addresses at once, because you said so. Then the arbiter is asked, and lets one of them "
-              "serve.")
-            if site.arbiter else
-            _("It takes the addresses at once, because you said so. Both have them until they hear each other.")),
-        Fault.SILENCED: (
-            _("Every heartbeat between the two is filtered, but guests reach both"),
-            one_serves if site.arbiter else
-            _("An answer on the guests' network alone can be forged: it counts for two leases, then both serve.")),
-        Fault.ISOLATION: (
-            _("Nothing at all passes between the two, and both reach guests"),
-            one_serves if site.arbiter else _("Neither can tell whether the other one is dead: both serve.")),
-        Fault.HEALED: (
-            _("They hear each other again after that"),
-            _("The one that served guests stays, the other one gives way.")),
-    }  # fmt: skip
+            _("Power loss within an hour after the machine stalled briefly"),
+            _("A paused virtual machine looks like a dead one, so the passive gateway waits longer."),
+        ),
+        Fault.RETURN: (_("The failed gateway comes back"),
+                       _("It stays passive. Only a preferred gateway becomes active again, once it has been healthy "
+                         "for long enough.")),
+        Fault.LAN_CABLE: (_("The active gateway's cable to the guests is unplugged"),
+                          _("The cluster fails over to the healthier gateway.")),
+        Fault.DEAD_LAN: (_("That cable is connected, but nothing gets out (wrong VLAN, broken switch)"),
+                         _("The passive gateway probes the virtual IP continuously and reports that it does not "
+                           "answer.")),
+        Fault.DEAF_LAN: (_("That cable is connected and can send, but receives nothing"),
+                         _("Heartbeats still arrive on that interface, so more probes must fail before the failover.")),
+        Fault.AGENT_DEAD: (_("The active gateway's agent crashes or hangs, but the machine keeps running"),
+                           _("Guests are still served for up to %(time)s s. Then the kernel removes the virtual IPs, "
+                             "and the passive gateway takes over.", time=served_s)),
+        Fault.AGENT_THAWED: (_("The agent hangs and resumes just as its lease expires"),
+                             _("It releases the virtual IPs and waits for heartbeats. The passive gateway sees that it "
+                               "is back and waits for it.")),
+        Fault.PAUSE: (_("The active gateway's whole machine is paused and resumes later"),
+                      _("The passive gateway has taken over by then. After the next heartbeat, one of the two becomes "
+                        "passive.")),
+        Fault.DATABASE: (_("PostgreSQL fails on the active gateway"),
+                         _("Guests are still served. The failure is detected within 1 s (3 s if PostgreSQL hangs), and "
+                           "writes fail or wait in the meantime. The cluster fails over after %(away)s s, so a restart "
+                           "of PostgreSQL causes no failover.", away=f"{DATABASE_AWAY_S:g}")),
+        Fault.CABLES: (_("The sync link and the backup link fail, in one or both directions"),
+                       _("Heartbeats still arrive over the guests' network. There is no failover.")),
+        Fault.PASSIVE: (_("Any of these faults occurs on the passive gateway"),
+                        _("There is no failover, except that a dead switch port may cause one failover and one back. A "
+                          "write waits at most 0.6 s for the passive gateway.")),
+        Fault.BOOT_TOGETHER: (_("Both gateways start at the same time"),
+                              _("Counted from the start of the later agent. Both wait for their start-up delay, then "
+                                "one takes over.")),
+        Fault.BOOT_ALONE: (_("One gateway starts while the other gateway is down"),
+                           _("Counted from the start of its agent. If its data may be outdated, the extra wait from "
+                             "the advanced settings is added.")),
+        Fault.TAKE_OVER: (_("You force a takeover, but the other gateway is still active"),
+                          _("The passive gateway takes the virtual IPs immediately. The arbiter then lets only one "
+                            "gateway serve.")
+                          if site.arbiter
+                          else _("The passive gateway takes the virtual IPs immediately. Both gateways have them until "
+                                 "contact is restored.")),
+        Fault.SILENCED: (_("All heartbeats are filtered, but guests reach both gateways"),
+                         one_serves
+                         if site.arbiter
+                         else _("ARP replies can be forged, so they delay a takeover by two leases only. Then both "
+                                "gateways serve (split-brain).")),
+        Fault.ISOLATION: (_("Every connection between the gateways fails, and both reach guests"),
+                          one_serves
+                          if site.arbiter
+                          else _("Neither gateway can tell whether the other is dead, so both serve (split-brain).")),
+        Fault.HEALED: (_("Contact is restored after a split-brain"),
+                       _("The gateway that served guests stays active, and the other gateway becomes passive.")),
+    }
 
 
 def as_dict(site: Site, formed: bool) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The page *What this pair promises*, and the same as REST."""
+"""The page *Guarantees*, and the same as REST."""
 
 from __future__ import annotations
 

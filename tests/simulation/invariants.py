@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.active import GRANTED_WORDS
 from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
 from flask_hsmx_cluster.decision.passive import FORGEABLE
@@ -363,7 +362,7 @@ class Checks:
                 self._free_at = max(self._free_at, world.now + most_s)
             hidden = self._silenced(machine) or self._left_behind(machine.peer)
             self._out_of_sight = unseen or parted or lately or told or hidden
-            if why == GRANTED_WORDS[HandoverReason.PREFERRED]:
+            if why.startswith("it was the preferred gateway"):
                 self._returns.add(effect.term)
                 self._returned_at = world.now
             self._took(machine, effect.term)
