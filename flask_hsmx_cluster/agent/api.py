@@ -144,16 +144,23 @@ class AgentAPI(AgentStatus, DataVerbs):
     def failover(self) -> dict[str, Any]:
         heads = self._cluster.require_heads()
         if self._cluster.role() == "active":
+            self._rpc.announce("failover")
             return self._hand_over()
         if not self._cluster.has_peer(heads):
             raise RequestRefused("There is no other gateway in the cluster.", "Let it join with a pairing code.")
+        self._store.attribution.expect("failover")
         return self._rpc.ask("failover", timeout_s=18.0, repeatable=False)
 
     def _hand_over(self) -> dict[str, Any]:
         self._demand_same_settings()
         self._renewal.demand_safe()
         self._rehearse()
-        return self._heartbeat.request("failover")
+        return self._request("failover")
+
+    def _request(self, action: str, **arguments: Any) -> dict[str, Any]:
+        """Ask the heartbeat loop to act. The events that it records for this get the user's name."""
+        self._store.attribution.expect(action)
+        return self._heartbeat.request(action, **arguments)
 
     def _demand_same_settings(self) -> None:
         """Refuse if the peer has older settings: it would not serve new addresses."""
@@ -172,12 +179,12 @@ class AgentAPI(AgentStatus, DataVerbs):
         by = by.strip()
         if not by:
             raise RequestRefused("Nobody is named who decides this.", "Say who you are: it is recorded.")
-        self._heartbeat.request("take_over", by=by)
+        self._request("take_over", by=by)
         return {"by": by}
 
     def restart(self, within_s: int = RESTART_S) -> dict[str, Any]:
         """End this agent so that the service manager starts a new one; the addresses stay, and so does the role."""
-        result = self._heartbeat.request("restart", within_s=within_s)
+        result = self._request("restart", within_s=within_s)
         self._leave()
         return result
 
@@ -187,8 +194,9 @@ class AgentAPI(AgentStatus, DataVerbs):
             if self._cluster.role() == "active":
                 self._demand_same_settings()
                 self._renewal.demand_safe()
+                self._rpc.announce("failover")
             self._rehearse()
-        result = self._heartbeat.request("maintenance", on=on, duration_s=duration_s)
+        result = self._request("maintenance", on=on, duration_s=duration_s)
         self._store.set_maintenance_until(Moment.after(duration_s) if on else None)
         return result
 
