@@ -38,7 +38,8 @@ _Value = Annotated[float, between(0, 2**62)] | None
 _Name = Annotated[str, max_length(128)]
 _Line = Annotated[str, max_length(500)]
 _Role = Annotated[str, max_length(16)]
-_SampleRow = tuple[_Id, _Time, _Role, _Role, _Time | None, Annotated[int, between(0, 1)], _Value, _Value, _Value, _Value]
+_Flag = Annotated[int, between(0, 1)]
+_SampleRow = tuple[_Id, _Time, _Role, _Role, _Time | None, _Flag, _Value, _Value, _Value, _Value]
 
 
 class _Event(TypedDict):

@@ -141,8 +141,8 @@ class Support:
 
     def _configuration(self) -> Json:
         config = write(self._cluster.config)
-        return {**{key: config[key] for key in SHOWN_KEYS},
-                "also_set": sorted(key for key, value in config.items() if value and key not in SHOWN_KEYS)}  # fmt: skip
+        hidden = sorted(key for key, value in config.items() if value and key not in SHOWN_KEYS)
+        return {**{key: config[key] for key in SHOWN_KEYS}, "also_set": hidden}
 
 
 def redacted(data: Any, secrets: list[str], depth: int = 0) -> Any:
