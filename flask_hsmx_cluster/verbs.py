@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 from .decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from .firewall.rules import MOST_PEERS
+from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 
 #: A JSON Schema.
 Schema = dict[str, Any]
@@ -126,6 +127,7 @@ EVENT_LIMIT = integer(1, 500).optional(default=100)
 MAINTENANCE_TIME = integer(60, MAX_MAINTENANCE_S).optional(default=3600)
 RESTART_TIME = integer(MIN_RESTART_S, MAX_RESTART_S).optional(default=RESTART_S)
 RENEWAL_KIND = choice("certificate", "firmware", "extension")
+_SPAN = choice(*SPANS).optional(default="day")
 _SAVED = ("settings_saved", "revision")
 VIEW, ADMINISTER = False, True
 
@@ -139,6 +141,15 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
          query={"limit": EVENT_LIMIT, "before": _ID.optional()}),
     Verb("firewall", VIEW, 10, "GET firewall", "The rules for the other gateway",
          {"peers": _PEERS}, query={"peer": _PEERS}, own_view=True),
+    # History
+    Verb("history", VIEW, 10, "GET history", "Roles and incidents of both gateways over a time span",
+         {"span": _SPAN, "limit": integer(0, 100).optional(default=50),
+          "before": _ID.optional(description="The key `before` of the previous answer.")}),
+    Verb("incident", VIEW, 15, "GET history/incident", "One incident with both gateways' events",
+         {"id": matching(INCIDENT_ID).optional(description="Empty: the last failover.")}, patient=True),
+    Verb("graphs", VIEW, 10, "GET history/graphs", "Round trip, loss, replication lag and WAL kept", {"span": _SPAN}),
+    Verb("support_part", ADMINISTER, 15, patient=True,
+         arguments={"part": choice(*SUPPORT_PARTS), "peer": BOOLEAN, "after": integer(0, 2**62).optional()}),
     # Settings
     Verb("settings", VIEW, 5, "GET settings", "The settings in force"),
     Verb("preflight", VIEW, 30, "POST preflight", "Check settings",

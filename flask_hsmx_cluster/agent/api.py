@@ -76,6 +76,18 @@ class AgentAPI(AgentStatus, DataVerbs):
                 return {"events": found[:count]}
         return {"events": found}
 
+    def history(self, span: str = "day", limit: int = 50, before: int | None = None) -> dict[str, Any]:
+        return self._history.history(span, limit, before)
+
+    def incident(self, id: str = "") -> dict[str, Any]:
+        return self._history.incident(id)
+
+    def graphs(self, span: str = "day") -> dict[str, Any]:
+        return self._history.graphs(span)
+
+    def support_part(self, part: str, peer: bool, after: int = 0) -> dict[str, Any]:
+        return self._support.part(part, peer, after)
+
     def preflight(self, settings: dict[str, Any] | None = None) -> dict[str, Any]:
         heads = self._cluster.heads()
         if settings is None:

@@ -15,6 +15,8 @@ from ..firewall.manager import FirewallManager
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import Membership
 from ..heartbeat.worker_clients import ServicesClient, ServicesProcess
+from ..history.manager import HistoryManager
+from ..history.support import Support
 from ..interfaces.manager import AddressSetter
 from ..interfaces.other_managers import WATCH_INTERVAL_S, ManagersWatch
 from ..linux.clock import boot_time_s
@@ -109,8 +111,10 @@ class Agent(ABC):
         self._leaving = Leaving(self._cluster, self._rpc, self._creator, self._hand_over)
         self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
         self._other_managers = ManagersWatch()
+        self._history = HistoryManager(self._cluster, self._rpc, soon)
+        self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
         managers = (self._path_mtu, self._firewall, self._notifier, self._renewal, self._data, self._services,
-                    self._pppoe, self._conntrack, self._files, arbiter)  # fmt: skip
+                    self._pppoe, self._conntrack, self._files, self._history, arbiter)  # fmt: skip
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
@@ -118,6 +122,12 @@ class Agent(ABC):
         self._out_of_force: ClusterError | None = None  # why the settings are not in force, if they are not
         self._rpc.handle("hello", lambda _sender, _arguments: {})
         self._rpc.handle("failover", lambda _sender, _arguments: self._hand_over())
+
+    @abstractmethod
+    def status(self) -> dict[str, Any]: ...
+
+    @abstractmethod
+    def settings(self) -> dict[str, Any]: ...
 
     @abstractmethod
     def situation(self) -> dict[str, Any]: ...

@@ -72,7 +72,7 @@ SCHEMAS: dict[str, Schema] = {
     "Port": of(name=TEXT, mac=TEXT, carrier=FLAG, addresses=many(TEXT), kind=TEXT, mtu=WHOLE),
     "Event": of(
         id=WHOLE, at=TEXT, kind=TEXT, severity={"type": "string", "enum": ["info", "warning", "critical"]}, text=TEXT,
-        evidence=many(TEXT), node=TEXT,
+        evidence=many(TEXT), node=TEXT, user=TEXT,
     ),
     "Status": of(
         node=of(id=TEXT, name=TEXT, role={"type": "string", "enum": ["standalone", "passive", "active"]},
@@ -99,6 +99,10 @@ SCHEMAS: dict[str, Schema] = {
         steps=many(of(key=TEXT, node=TEXT, name=TEXT, note=TEXT,
                       state={"type": "string", "enum": ["done", "now", "next"]})),
         gateways=many(of(node=TEXT, name=TEXT, own=FLAG, role=TEXT, renewed=FLAG, known=FLAG)),
+    ),
+    "Incident": of(
+        id=TEXT, at=TEXT, failover=FLAG, takeovers=WHOLE, severity=TEXT, kind=TEXT, node=TEXT, text=TEXT,
+        outage=maybe(of(ms=WHOLE, until={"type": "string", "enum": ["announcement", "decision"]}, node=TEXT)),
     ),
     "Checks": of(findings=many(ref("Finding")), checked=many(of(key=TEXT, text=TEXT, ok=FLAG))),
     "Promise": of(
@@ -151,6 +155,18 @@ _ANSWERS: dict[str, Schema] = {
     "interfaces": ref("Interfaces"),
     "firewall": ref("Firewall"),
     "events": of(events=many(ref("Event"))),
+    "history": of(
+        span=TEXT, since=TEXT, until=TEXT, marks=many(ref("Incident")), incidents=many(ref("Incident")), total=WHOLE,
+        lanes=many(of(node_id=TEXT, name=TEXT, periods=many(of(since=TEXT, until=TEXT, state=TEXT)))),
+        last_failover=maybe(ref("Incident")), before=maybe(WHOLE), problem=TEXT,
+    ),
+    "incident": {"allOf": [ref("Incident"), of(
+        events=many(ref("Event")), omitted=WHOLE, gateways=many(TEXT), clock=TEXT, previous=maybe(TEXT),
+        next=maybe(TEXT), problem=TEXT)]},
+    "graphs": of(span=TEXT, since=TEXT, until=TEXT, step_s=WHOLE,
+                 series=by_name(many(of(at=TEXT, mean=NUMBER, max=NUMBER)))),
+    "support": of(format=WHOLE, created_at=TEXT, missing=many(of(gateway=TEXT, part=TEXT, why=TEXT)),
+                  gateways=many(of(name=TEXT, node_id=TEXT))),
     "propose": of(revision=WHOLE, delivered=FLAG),
     "aliases": of(aliases=many(of(line=WHOLE, address=TEXT, port=TEXT, note=TEXT)), left_out=many(TEXT),
                   findings=many(ref("Finding"))),
