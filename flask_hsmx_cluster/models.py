@@ -461,5 +461,5 @@ REVISION_ORIGINS = Table(
     Column("user", String, nullable=False),
     Column("automatic", Boolean, nullable=False),
 )  # fmt: skip
-#: The latest revision that was saved on trial, as JSON; at most one row.
+#: The latest revisions that were saved on trial, as JSON; at most two.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))

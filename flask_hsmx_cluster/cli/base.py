@@ -97,10 +97,11 @@ class Command(click.Command):
 
 
 def command(function: Callable[..., Any], group: click.Group = cluster) -> click.Command:
-    """Make a command with the option ``--json`` out of a function."""
+    """Make a command with the option ``--json`` out of a function. Its docstring begins with the short help."""
     name = function.__name__.strip("_").replace("_", "-")
     option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-    return group.command(name, cls=Command)(option(function))
+    short_help = (function.__doc__ or "").strip().partition("\n")[0]
+    return group.command(name, cls=Command, short_help=short_help)(option(function))
 
 
 def say(text: str, *, err: bool = False) -> None:

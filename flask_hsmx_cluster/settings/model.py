@@ -28,6 +28,8 @@ BOOT_HOLD_S = (1, 3, 120)
 ANNOUNCE_REFRESH_S = (10, 100, 100)
 STALE_WAIT_S = (0, 60, 86400)
 PREFERRED_DELAY_MIN = (1, 10, 1440)
+#: Time to confirm settings that are saved on trial, s: (lowest, that of the pages, highest).
+CONFIRM_WITHIN_S = (10, 60, 3600)
 MAX_VIRTUAL_IPS = 2
 MAX_REFERENCES = 4
 #: Longest dict form as JSON, bytes: an offer to the peer holds two of them.

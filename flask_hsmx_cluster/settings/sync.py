@@ -5,10 +5,14 @@ from __future__ import annotations
 import copy
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 from uuid import uuid4
 
+from .. import user
 from ..agent.cluster import Cluster
+from ..agent.store.revision_log import Origin
 from ..agent.store.store import PeerFacts, wall_time
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat import topology
@@ -22,7 +26,8 @@ from ..preflight import address_conflicts, checks
 from ..sentence import Sentence
 from . import revisions, rules
 from .addressing import own_addresses
-from .model import Settings
+from .differences import as_they_are
+from .model import Settings, from_dict, to_dict
 from .revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
 
 log = logging.getLogger(__name__)
@@ -34,6 +39,8 @@ PREPARED_LIFETIME_S = 30.0
 SYNC_INTERVAL_S = 30.0
 #: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
 UNDELIVERED_S = 15.0
+#: Network interfaces by node id.
+Ports = Mapping[str, Sequence[Mapping[str, Any]]]
 
 
 class SettingsSync:
@@ -61,6 +68,8 @@ class SettingsSync:
         #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
+        #: Whether a revision is the way back of a trial, which either gateway may bring.
+        self.is_way_back: Callable[[Revision], bool] = lambda _revision: False
         rpc.handle("prepare", self._on_prepare)
         rpc.handle("apply", self._on_apply)
         rpc.handle("abort", self._on_abort)
@@ -68,34 +77,66 @@ class SettingsSync:
 
     # -- changing ---------------------------------------------------------------------------------------------
 
-    def propose(self, settings: Settings, base_revision: int) -> dict[str, Any]:
+    def propose(
+        self, settings: Settings, base_revision: int, drafted: Callable[[Revision, Settings], None] | None = None
+    ) -> dict[str, Any]:
         """Put new settings in force on both gateways, or here alone while the other is absent.
 
         :param base_revision: number of the revision that they were edited from.
+        :param drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
         """
         with self._cluster.change():
             heads = self._cluster.require_heads()
             present = heads.applied.settings
-            if heads.applied.number != base_revision:
-                raise RequestRefused(Sentence("The settings were changed meanwhile: revision %(number)s is in force.",
-                                              number=heads.applied.number),
-                                     "Look at them again and repeat the change.")
-            if heads.conflict is not None:
-                raise RequestRefused(
-                    "Both gateways were edited while they could not reach each other.",
-                    "Choose one of the two first: on the settings page, or with `flask cluster settings --keep mine` "
-                    "(or `theirs`).",
-                )
+            ports = self.demand_valid(heads, settings, base_revision)
             if settings == present:
                 return {"revision": heads.applied.number, "delivered": not self.pending(heads), "unprobed": 0}
-            if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
-                raise ChecksFailed(
-                    [Finding("membership", "Gateways join and leave by pairing, not by editing the settings.",
-                             "Leave both as they are in the settings; join or leave on the page of the cluster.")]
-                )
-            self._check(settings, present)
             left = address_conflicts.unprobed(_new_entries(settings, present))
-            return {**self._change_to(self._draft(heads, settings)), "unprobed": left}
+            revision = self._draft(heads, settings)
+            if drafted:
+                drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
+            return {**self._change_to(revision), "unprobed": left}
+
+    def demand_valid(self, heads: Heads, settings: Settings, base_revision: int, probe: bool = True) -> Ports:
+        """Raise unless the settings can follow those in force. Return the ports that they were checked against.
+
+        :param probe: also ask the peer, and try new addresses and links.
+        """
+        present = heads.applied.settings
+        if heads.applied.number != base_revision:
+            raise RequestRefused(Sentence("The settings were changed meanwhile: revision %(number)s is in force.",
+                                          number=heads.applied.number),
+                                 Sentence("Reload the settings, and repeat the change."))
+        if heads.conflict is not None:
+            raise RequestRefused(
+                Sentence("Both gateways were edited while they could not reach each other."),
+                Sentence("First choose which settings to keep: on the settings page, or with "
+                         "`flask cluster settings --keep mine` (or `theirs`)."),
+            )
+        if settings == present:
+            return {}
+        if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
+            raise ChecksFailed([Finding(
+                "membership", Sentence("Gateways cannot be added or removed by editing the settings."),
+                Sentence("Leave the gateways unchanged here. Join or leave on the cluster page."))])
+        return self._check(settings, present, probe)
+
+    def take_way_back(self, revision: Revision, alone: bool) -> None:
+        """Put the way back of a trial in force. It is not checked, and the peer cannot refuse it.
+
+        :param alone: the peer does not answer; it reverts on its own.
+        """
+        cluster = self._cluster
+        with cluster.change():
+            if not alone and cluster.require_heads().applied.digest == revision.parent:
+                with suppress(ClusterError):
+                    self._change_to(revision)
+            with cluster.state_lock:
+                heads = self._without_stale(cluster.require_heads())
+                # The peer may be saving a later revision at this moment, which ends the trial.
+                if heads.applied.digest == revision.parent and heads.prepared in (None, revision):
+                    reverted = revisions.apply(replace(heads, prepared=revision), revision.digest)
+                    cluster.put_in_force(replace(reverted, conflict=heads.conflict))
 
     def resolve(self, keep: str) -> dict[str, Any]:
         """End a conflict.
@@ -117,7 +158,7 @@ class SettingsSync:
         name = cluster.config.node_name
         return revisions.draft(heads, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules)
 
-    def _check(self, settings: Settings, present: Settings) -> None:
+    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> Ports:
         """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
         cluster = self._cluster
         other = cluster.store.peer()
@@ -129,7 +170,7 @@ class SettingsSync:
         ports = {cluster.node_id: cluster.heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
         there = False
-        if peer is not None:
+        if peer is not None and probe:
             self._let_in(_addresses(settings, peer.node_id))
             try:
                 reply = self._rpc.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
@@ -138,10 +179,11 @@ class SettingsSync:
             except (PeerUnavailable, ValueError, KeyError):
                 pass  # it checks for itself when the settings reach it
         findings = rules.check(settings, ports) + rules.missing(settings)
-        if not any(finding.blocking for finding in findings):
+        if probe and not any(finding.blocking for finding in findings):
             findings += self._try_out(settings, present, ports, other if there else None)
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
+        return ports
 
     def _let_in(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
@@ -153,7 +195,7 @@ class SettingsSync:
         self,
         settings: Settings,
         present: Settings,
-        ports: Mapping[str, Sequence[Mapping[str, Any]]],
+        ports: Ports,
         peer: PeerFacts | None,
     ) -> Iterator[Finding]:
         """Probe new ports, links and addresses.
@@ -256,7 +298,7 @@ class SettingsSync:
         cluster = self._cluster
         revision = Revision.from_dict(arguments.get("revision"))
         revision.verify(cluster.store.keys())
-        if revision.author != sender:
+        if revision.author != sender and not self.is_way_back(revision):
             raise RevisionRefused("malformed", "Only its author brings a new settings revision.")
         with cluster.state_lock:
             prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
@@ -287,7 +329,7 @@ class SettingsSync:
         return {"aborted": True}
 
     def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        self._merge(arguments.get("offer"), str(arguments.get("role")))
+        self._merge(arguments)
         return self._offer()
 
     # -- delivering -------------------------------------------------------------------------------------------
@@ -358,7 +400,7 @@ class SettingsSync:
             return "nothing to deliver"
         try:
             answer = self._rpc.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
-            verdict = self._merge(answer.get("offer"), str(answer.get("role")))
+            verdict = self._merge(answer)
         except Replaced:
             self._cluster.step_aside()
             return "this gateway was replaced"
@@ -370,11 +412,13 @@ class SettingsSync:
         return verdict.value
 
     def _offer(self) -> dict[str, Any]:
-        return {"offer": revisions.offer(self._cluster.require_heads()).to_dict(), "role": self._cluster.role()}
+        cluster, heads = self._cluster, self._cluster.require_heads()
+        origin = vars(cluster.store.origin(heads.applied.digest))
+        return {"offer": revisions.offer(heads).to_dict(), "role": cluster.role(), "origin": origin}
 
-    def _merge(self, data: Any, peer_role: str) -> OfferVerdict:
-        cluster = self._cluster
-        theirs = Offer.from_dict(data, cluster.store.keys(), known=cluster.require_heads().applied)
+    def _merge(self, message: Mapping[str, Any]) -> OfferVerdict:
+        cluster, peer_role, origin = self._cluster, message.get("role"), _origin(message.get("origin"))
+        theirs = Offer.from_dict(message.get("offer"), cluster.store.keys(), known=cluster.require_heads().applied)
         if cluster.node_id not in _ids(theirs.applied.settings):
             raise RevisionRefused("malformed", "The other gateway's settings do not know this gateway.")
         own_role = cluster.role()
@@ -389,8 +433,11 @@ class SettingsSync:
                 cluster.put_in_force(merged)
             elif merged != heads:
                 cluster.store.save_heads(merged)
+        with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
+            cluster.store.note_origin(theirs.applied.digest, origin)
         if merged.applied != heads.applied:
-            self._note_arrival(merged.applied)
+            with user.acting(origin.user):
+                self._note_arrival(merged.applied)
         if merged.conflict is not None and heads.conflict is None:
             self._note_conflict(merged)
         return verdict
@@ -425,6 +472,11 @@ class SettingsSync:
                                              number=heads.applied.number, author_name=heads.applied.author_name),
                                     Sentence("kept beside it: revision %(number)s of %(author_name)s",
                                              number=other.number, author_name=other.author_name)])
+
+
+def _origin(data: object) -> Origin:
+    """Return who made the peer's revision. Version 0.1 does not say."""
+    return Origin(user.cleaned(data.get("user")), data.get("automatic") is True) if isinstance(data, dict) else Origin()
 
 
 def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:

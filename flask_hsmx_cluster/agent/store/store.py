@@ -20,18 +20,17 @@ from sqlalchemy import delete, func, select
 from sqlalchemy.orm import Session
 
 from ... import models as m
-from ... import user
 from ...heartbeat.data_freshness import DataFreshness
 from ...heartbeat.topology import Key
 from ...linux.clock import Moment, machine_boot_id
 from ...logs import Trouble
-from ...sentence import Sentence
 from ...settings.revisions import Heads, Revision, RevisionRefused
 from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
 from .attribution import Attribution
-from .records import TermStore, events_from, insert_optional, revision_from_row, revision_row, store_details
+from .records import events_from, revision_from_row, revision_row, store_details
+from .revision_log import RevisionLog
 from .sqlite import StoreError, damaged
 
 log = logging.getLogger(__name__)
@@ -106,7 +105,7 @@ def machine_id(state_dir: Path) -> str:
     return ""
 
 
-class NodeStore(TermStore):
+class NodeStore(RevisionLog):
     """Identity, keys, settings revisions and events of this gateway.
 
     :param path: the database file.
@@ -297,10 +296,7 @@ class NodeStore(TermStore):
                 if not intact:  # the next read would report a damaged store
                     raise RevisionRefused("malformed", "These settings cannot be stored as they are.")
                 session.add(row)
-                if user.current():
-                    session.flush()
-                    insert_optional(session, m.REVISION_ORIGINS, revision=row.digest, user=user.current(),
-                                    automatic=False)  # fmt: skip
+                NodeStore._note_user(session, revision)
         session.flush()
         session.merge(
             m.RevisionHead(
@@ -335,6 +331,7 @@ class NodeStore(TermStore):
         with self._membership_session() as session:
             for table in _CLUSTER_TABLES:
                 session.execute(delete(table))
+            self._forget_trials(session)
             self.renew_terms(session)
 
     def joining(self) -> tuple[Revision, str, int] | None:
@@ -369,6 +366,7 @@ class NodeStore(TermStore):
         with self._membership_session() as session:
             self._write_heads(session, heads)
             session.execute(delete(m.Joining))
+            self._note_user(session, heads.applied)
 
     def peer(self) -> PeerFacts | None:
         """Return the peer's latest report about itself."""
@@ -421,18 +419,6 @@ class NodeStore(TermStore):
         if not 0 < row.http_port < 65536:
             raise damaged(self.path, "the other gateway's port makes no sense")
         return row.http_port
-
-    def _revision(self, session: Session, digest: str) -> Revision:
-        row = session.get(m.SettingsRevision, digest)
-        if row is None:
-            raise damaged(self.path, "a settings revision is missing")
-        try:
-            revision = revision_from_row(row)
-        except ValueError as error:
-            raise damaged(self.path, Sentence("a settings revision cannot be read: %(error)s", error=error)) from None
-        if revision.digest != digest:
-            raise damaged(self.path, "a settings revision does not match its digest")
-        return revision
 
     def _there(self, session: Session, head: m.RevisionHead) -> Revision | None:
         """Return the peer's applied revision, if it is known and differs from ours."""

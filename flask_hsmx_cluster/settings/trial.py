@@ -1,0 +1,313 @@
+"""Settings on trial: the former settings return unless somebody confirms the new ones in time.
+
+The gateway that saves also drafts and signs the *way back*: the next revision, with the former settings. Both gateways
+store it before the new settings apply. When the time is up, either of them can put it in force. They do not need each
+other for that, and if both do it, they hold the same revision and have no conflict.
+
+A gateway asks its peer before it reverts, because the confirmation may have been given there. A later revision ends
+the trial: its author has evidently reached the gateway.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Annotated
+
+from .. import user
+from ..agent.cluster import Cluster
+from ..agent.manager import DORMANT_S, Manager
+from ..agent.scheduler import Periodic
+from ..agent.store.revision_log import Origin
+from ..errors import ClusterError, RequestRefused
+from ..linux.clock import Moment, boot_time_s
+from ..peer.rpc import PeerRPC
+from ..sentence import Sentence
+from . import differences, revisions
+from .model import CONFIRM_WITHIN_S, Settings, to_dict
+from .revisions import Heads, Revision
+from .sync import SettingsSync
+from .values import Json, between, read
+
+log = logging.getLogger(__name__)
+JOB = "unconfirmed settings"
+#: Period of the job during a trial, s.
+INTERVAL_S = 1.0
+ASK_TIMEOUT_S = 2.0
+#: Added to the time until the settings are in force on both gateways, s: applying them must not use it up.
+APPLYING_S = 30
+#: The passive gateway reverts this much later, s, so that the two do not both do it.
+PASSIVE_LAG_S = 2.0
+#: A starting agent tries this long to ask its peer before it reverts alone, s.
+STARTING_S = 10.0
+#: The status reports a reverted revision for this long, s.
+REPORTED_S = 600.0
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A revision on trial, as both gateways know it.
+
+    :param way_back: the revision to put in force when the time is up; its parent is the one on trial.
+    :param within_s: the time that was granted.
+    :param user: who saved.
+    """
+
+    way_back: Annotated[Revision, Revision.from_dict]
+    within_s: Annotated[int, between(1, CONFIRM_WITHIN_S[2])]
+    user: str = ""
+    confirmed: bool = False
+    confirmed_by: str = ""
+
+    @property
+    def digest(self) -> str:
+        return self.way_back.parent
+
+    @property
+    def number(self) -> int:
+        return self.way_back.number - 1
+
+    def to_dict(self) -> Json:
+        return {**vars(self), "way_back": self.way_back.to_dict()}
+
+
+@dataclass(frozen=True)
+class _Held:
+    """A trial on this gateway.
+
+    :param on_both: the peer has stored it, too.
+    :param closed: its outcome is recorded.
+    """
+
+    trial: Trial
+    until: Moment
+    on_both: bool = False
+    closed: bool = False
+
+    def left_s(self) -> float:
+        """Return the remaining time. After a reboot it comes from the wall clock, which may have been set back."""
+        left_s = self.until.left_s()
+        return left_s if left_s <= self.trial.within_s + APPLYING_S else 0.0
+
+
+class Trials(Manager):
+    """Saves settings on trial, and confirms or reverts them together with the peer.
+
+    :param soon: runs a job now.
+    """
+
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
+        self._cluster, self._rpc, self._sync, self._soon = cluster, rpc, sync, soon
+        self._lock = threading.RLock()  # never held while the peer is asked
+        self._started_at = boot_time_s()
+        self._told: Trial | None = None  # what the peer knows
+        self._moves: tuple[str, dict[str, str]] = "", {}
+        self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
+        for text in cluster.store.trials():
+            try:
+                data = json.loads(text)
+                held = _Held(read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"])
+                held.left_s()
+                self._held[held.trial.digest] = held
+            except (ClusterError, ValueError, KeyError, TypeError):
+                log.error("Stored unconfirmed settings cannot be read: this gateway does not revert them")
+        sync.is_way_back = lambda revision: any(held.trial.way_back == revision for held in self._held.values())
+        rpc.handle("trial", self._on_trial)
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (lambda: INTERVAL_S if self._unsettled() else DORMANT_S, self._look)}
+
+    def status(self) -> Json:
+        """Return the revision that waits for its confirmation, and the one that has just been reverted."""
+        found: Json = {"unconfirmed": None, "reverted": None}
+        heads = self._cluster.heads()
+        for held in self._held.values():
+            trial = held.trial
+            numbers = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
+            if heads and held is self._open():
+                left_s = round(min(max(held.left_s(), 0.0), trial.within_s), 1)
+                on_both = held.on_both or not self._cluster.has_peer(heads)
+                found["unconfirmed"] = {**numbers, "left_s": left_s, "within_s": trial.within_s, "on_both": on_both,
+                                        "moves_back": self._moves_back(heads, trial)}  # fmt: skip
+            elif heads and heads.applied.digest == trial.way_back.digest and held.left_s() > -REPORTED_S:
+                found["reverted"] = numbers
+        return found
+
+    def _moves_back(self, heads: Heads, trial: Trial) -> dict[str, str]:
+        """Return the addresses that go if the trial is reverted. Every poll asks, and there may be many aliases."""
+        if self._moves[0] != trial.digest:
+            back = differences.moves(to_dict(heads.applied.settings), to_dict(trial.way_back.settings))
+            self._moves = trial.digest, back
+        return self._moves[1]
+
+    # -- operators --------------------------------------------------------------------------------------------
+
+    def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> Json:
+        """Save settings on trial, or for good if ``within_s`` is None."""
+        if within_s is None:
+            answer = self._sync.propose(settings, base_revision)
+            if self._open():  # the same settings as those on trial
+                self.confirm()
+            return answer
+        answer = self._sync.propose(settings, base_revision, partial(self._begin, within_s))
+        if answer["revision"] != base_revision and (held := self._open()):
+            self._tell(self._update(held.trial, within_s))
+        return {**answer, "unconfirmed": self.status()["unconfirmed"]}
+
+    def confirm(self, number: int | None = None) -> Json:
+        """Keep the settings on trial. Repeating it changes nothing.
+
+        :param number: the revision that the operator means; None: the one in force.
+        """
+        with self._lock:
+            heads = self._cluster.require_heads()
+            held = self._held.get(heads.applied.digest)
+            if held is None or number not in (None, held.trial.number) or (held is self._open() and held.left_s() <= 0):
+                raise self._not_waiting(number)
+            held = self._update(replace(held.trial, confirmed=True, confirmed_by=user.current()))
+        return {"revision": held.trial.number, "delivered": self._tell(held) is not None or not held.on_both}
+
+    def revert(self, number: int | None = None) -> Json:
+        """Put the former settings back now, as an ordinary revision."""
+        held = self._open()
+        if held is None or number not in (None, held.trial.number):
+            raise self._not_waiting(number)
+        return self._sync.propose(held.trial.way_back.settings, held.trial.number)
+
+    def _not_waiting(self, number: int | None) -> RequestRefused:
+        status = self.status()
+        late = status["reverted"] or status["unconfirmed"]
+        if late and number in (None, late["revision"]):
+            return RequestRefused(
+                Sentence("The time to confirm revision %(n)s is up: the former settings return.", n=late["revision"]),
+                Sentence("Save the change again, and confirm it in time."))
+        return RequestRefused(
+            Sentence("No settings are waiting for confirmation.") if number is None
+            else Sentence("Revision %(n)s is not waiting for confirmation.", n=number),
+            Sentence("The list of revisions shows which settings are in force."))
+
+    # -- state ------------------------------------------------------------------------------------------------
+
+    def _open(self) -> _Held | None:
+        """Return the trial of the settings in force, unless they are confirmed."""
+        heads = self._cluster.heads() if self._held else None
+        held = self._held.get(heads.applied.digest) if heads else None
+        return held if held and not held.closed else None
+
+    def _unsettled(self) -> bool:
+        return any(not held.closed or (held.trial != self._told and held.left_s() > 0) for held in self._held.values())
+
+    def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
+        due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
+        way_back = revisions.draft(Heads(revision), former, revision.author, revision.author_name, due,
+                                   self._cluster.signing_key())  # fmt: skip
+        self._tell(self._update(Trial(way_back, within_s, user.current()), within_s + APPLYING_S))
+
+    def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _Held:
+        """Merge news about a trial. Its time only ever gets shorter, and a confirmation is final."""
+        with self._lock:
+            before = self._held.get(trial.digest)
+            held = before or _Held(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
+            if left_s is not None and left_s < held.left_s() - INTERVAL_S / 10:
+                held = replace(held, until=Moment.after(left_s))
+            confirms = trial.confirmed and not held.closed
+            held = replace(held, trial=trial, closed=True) if confirms else held
+            held = replace(held, on_both=held.on_both or on_both)
+            if held != before:
+                self._keep(held)
+                self._soon(JOB)
+        if confirms:
+            with user.acting(trial.confirmed_by):
+                self._cluster.store.record("settings_confirmed", "info",
+                                           Sentence("Settings revision %(n)s was confirmed.", n=trial.number))
+        return held
+
+    def _keep(self, held: _Held) -> None:
+        """Store a trial. That of the settings in force stays, too: the newer revision may yet be refused."""
+        with self._lock:
+            applied = self._cluster.require_heads().applied.digest
+            kept = {**{key: one for key, one in self._held.items() if key == applied}, held.trial.digest: held}
+            self._cluster.store.set_trials([
+                json.dumps({**vars(one), "trial": one.trial.to_dict(), "until": vars(one.until)})
+                for one in kept.values()
+            ])  # fmt: skip
+            self._held = kept
+
+    # -- the peer ---------------------------------------------------------------------------------------------
+
+    def _tell(self, held: _Held) -> Json | None:
+        """Exchange the state of a trial with the peer. Return its answer; None if it is absent, or too old."""
+        try:
+            answer = self._rpc.ask("trial", ASK_TIMEOUT_S, trial=held.trial.to_dict(), left_s=max(held.left_s(), 0.0))
+        except ClusterError:
+            return None
+        self._told = trial = held.trial
+        if answer.get("confirmed") is True and not trial.confirmed:
+            self._told = trial = replace(trial, confirmed=True, confirmed_by=user.cleaned(answer.get("confirmed_by")))
+        self._update(trial, on_both=True)
+        return answer
+
+    def _on_trial(self, _sender: str, arguments: Json) -> Json:
+        try:
+            trial = read(Trial, arguments["trial"])
+            left_s = min(max(float(arguments["left_s"]), 0.0), trial.within_s + APPLYING_S - 1)
+        except (ValueError, KeyError, TypeError):
+            raise RequestRefused(Sentence("The other gateway's unconfirmed settings cannot be read.")) from None
+        trial.way_back.verify(self._cluster.store.keys())
+        heads = self._cluster.require_heads()
+        if trial.digest in heads.lineage:
+            return {"ended": True, "reverted": heads.knows(trial.way_back.digest)}
+        trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
+        self._told = trial = self._update(trial, left_s, on_both=True).trial
+        return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
+
+    # -- the job ----------------------------------------------------------------------------------------------
+
+    def _look(self) -> str:
+        if self._cluster.heads() is None or self._cluster.replaced:
+            self._held = self._held if self._cluster.foreign else {}
+            return "not in a cluster"
+        for held in self._held.values():
+            if held.left_s() > 0 and held.trial != self._told:
+                self._tell(held)
+        if (due := self._open()) and due.left_s() <= (0 if self._cluster.role() == "active" else -PASSIVE_LAG_S):
+            self._expire(due)
+        for held in self._held.values():
+            self._close(held)
+        return "settings wait for their confirmation" if self._open() else "nothing waits"
+
+    def _expire(self, held: _Held) -> None:
+        answer = self._tell(held)
+        if answer is None and held.on_both and self._peer_decides(held.trial):
+            return
+        if answer and answer.get("ended") and not answer.get("reverted"):
+            self._keep(replace(held, closed=True))  # the peer has a later revision, which is on its way
+        elif self._open():
+            self._sync.take_way_back(held.trial.way_back, alone=answer is None and held.on_both)
+
+    def _peer_decides(self, trial: Trial) -> bool:
+        """Return whether to wait for a peer that cannot be asked, and may have the confirmation."""
+        peer = self._cluster.heartbeat.snapshot()["peer"]
+        if peer and peer["role"] == "active" and self._cluster.role() != "active":
+            return bool(peer["revision"] == trial.number)  # its heartbeats show it when it reverts
+        return boot_time_s() - self._started_at < STARTING_S
+
+    def _close(self, held: _Held) -> None:
+        """Record the outcome of a trial whose revision is no longer in force, or has never been."""
+        heads, trial, store = self._cluster.require_heads(), held.trial, self._cluster.store
+        reverted = heads.knows(trial.way_back.digest)
+        ended = trial.digest in heads.lineage or (heads.applied.digest != trial.digest and held.left_s() <= 0)
+        if reverted:
+            store.note_origin(trial.way_back.digest, Origin(automatic=True))
+        if held.closed or not ended:
+            return
+        self._keep(replace(held, closed=True))
+        if reverted:
+            store.record("settings_reverted", "warning", Sentence(
+                "Settings revision %(n)s was not confirmed within %(seconds)s s. The former settings are back.",
+                n=trial.number, seconds=trial.within_s))
