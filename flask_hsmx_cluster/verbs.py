@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 from .decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from .firewall.rules import MOST_PEERS
+from .settings.model import CONFIRM_WITHIN_S
 from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 
 #: A JSON Schema.
@@ -128,6 +129,12 @@ MAINTENANCE_TIME = integer(60, MAX_MAINTENANCE_S).optional(default=3600)
 RESTART_TIME = integer(MIN_RESTART_S, MAX_RESTART_S).optional(default=RESTART_S)
 RENEWAL_KIND = choice("certificate", "firmware", "extension")
 _SPAN = choice(*SPANS).optional(default="day")
+_REVISION = integer(0, 2**53)
+REVISION_LIMIT = integer(1, 10).optional(default=10)
+CONFIRM_TIME = integer(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2]).optional(
+    description="The former settings return unless settings/confirm follows within this time.")
+_HOW_TO_SAVE = {"confirm_within_s": CONFIRM_TIME,
+                "dry_run": BOOLEAN.optional(description="Save nothing; answer with the differences.")}  # fmt: skip
 _SAVED = ("settings_saved", "revision")
 VIEW, ADMINISTER = False, True
 
@@ -155,7 +162,15 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
     Verb("preflight", VIEW, 30, "POST preflight", "Check settings",
          {"settings": _SETTINGS.optional(nullable=True)}, patient=True),
     Verb("propose", ADMINISTER, 45, "POST settings", "Change the settings",
-         {"settings": _SETTINGS, "base_revision": integer(0, 2**53)}, signal=_SAVED),
+         {"settings": _SETTINGS, "base_revision": _REVISION, **_HOW_TO_SAVE}, signal=_SAVED),
+    Verb("confirm_settings", ADMINISTER, 10, "POST settings/confirm", "Keep the unconfirmed settings",
+         {"revision": _REVISION.optional()}),
+    Verb("revert_settings", ADMINISTER, 45, "POST settings/revert", "Undo the unconfirmed settings now",
+         {"revision": _REVISION.optional()}, signal=_SAVED),
+    Verb("revisions", VIEW, 20, "GET revisions", "List the revisions of the settings, newest first",
+         {"limit": REVISION_LIMIT, "before": _REVISION.optional()}, patient=True),
+    Verb("restore_revision", ADMINISTER, 45, "POST revisions/restore", "Save a former revision as a new one",
+         {"revision": _REVISION, "base_revision": _REVISION.optional(), **_HOW_TO_SAVE}, signal=_SAVED),
     Verb("resolve_conflict", ADMINISTER, 30, "POST resolve-conflict", "Choose one of two revisions",
          {"keep": choice("mine", "theirs")}, signal=_SAVED),
     # Membership

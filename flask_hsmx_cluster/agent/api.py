@@ -43,6 +43,8 @@ class AgentAPI(AgentStatus, DataVerbs):
             "revision": applied.number if applied else 0,
             "author": applied.author_name if applied else "",
             "changed_at": applied.changed_at if applied else "",
+            "user": self._store.origin(applied.digest).user if applied else "",
+            "unconfirmed": self._settings.trials.status()["unconfirmed"],
             "pending": heads is not None and self._revisions.pending(heads),
             "conflict": None
             if heads is None or heads.conflict is None
@@ -54,6 +56,9 @@ class AgentAPI(AgentStatus, DataVerbs):
                 "mine": revisions.conflict_is_mine(heads, self._cluster.node_id),
             },
         }
+
+    def revisions(self, limit: int = 10, before: int | None = None) -> dict[str, Any]:
+        return self._settings.revisions(limit, before)
 
     def ports(self) -> dict[str, Any]:
         return {"ports": self._heartbeat.ports()}
@@ -104,9 +109,24 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     # -- verbs that change ------------------------------------------------------------------------------------
 
-    def propose(self, settings: dict[str, Any], base_revision: int) -> dict[str, Any]:
+    def propose(
+        self, settings: dict[str, Any], base_revision: int, confirm_within_s: int | None = None, dry_run: bool = False
+    ) -> dict[str, Any]:
         present = self._cluster.require_heads().applied.settings
-        return self._revisions.propose(from_dict(filled(settings, present, *self._who())), base_revision)
+        wanted = from_dict(filled(settings, present, *self._who()))
+        return self._settings.save(wanted, base_revision, confirm_within_s, dry_run)
+
+    def restore_revision(
+        self, revision: int, base_revision: int | None = None, confirm_within_s: int | None = None,
+        dry_run: bool = False,
+    ) -> dict[str, Any]:
+        return self._settings.restore(revision, base_revision, confirm_within_s, dry_run)
+
+    def confirm_settings(self, revision: int | None = None) -> dict[str, Any]:
+        return self._settings.trials.confirm(revision)
+
+    def revert_settings(self, revision: int | None = None) -> dict[str, Any]:
+        return self._settings.trials.revert(revision)
 
     def create(self, settings: dict[str, Any]) -> dict[str, Any]:
         cluster = self._cluster

@@ -79,6 +79,7 @@ class AgentStatus(Agent):
             "revision": heads.applied.number,
             "pending": self._revisions.pending(heads),
             "conflict": heads.conflict is not None,
+            **self._settings.trials.status(),
         }
 
     def _not_in_force(self, role: str, heads: Heads | None) -> ClusterError | None:

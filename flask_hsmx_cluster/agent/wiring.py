@@ -34,6 +34,7 @@ from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
 from ..services.conntrack_monitor import ConntrackMonitor
 from ..services.manager import ServicesManager
+from ..settings.manager import SettingsManager
 from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
 from .cluster import Cluster
@@ -92,6 +93,7 @@ class Agent(ABC):
         self._data = ReplicationManager(self._cluster, self._rpc, link, heartbeat.listen_to_children) if link else None
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
         self._revisions = SettingsSync(self._cluster, self._rpc, check_data)
+        self._settings = SettingsManager(self._cluster, self._rpc, self._revisions, soon)
         self._data_admin = DataAdmin(self._cluster, self._rpc, link, self._data.seen) if link and self._data else None
         self._services = (
             ServicesManager(self._cluster, self._rpc, *services, heartbeat.listen_to_children) if services else None
@@ -222,6 +224,7 @@ class Agent(ABC):
         """Return period (s) and work of each periodic job, by name; the work returns its result in words."""
         return {
             "deliver settings": (DELIVER_INTERVAL_S, self._revisions.deliver),
+            **self._settings.trials.periodic_jobs(),
             "finish joining": (FINISH_INTERVAL_S, self._joining.finish),
             "put settings in force": (IN_FORCE_INTERVAL_S, self._come_into_force),
             "own addresses": (OWN_ADDRESSES_INTERVAL_S, self._cluster.restore_own_addresses),

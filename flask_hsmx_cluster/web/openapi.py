@@ -167,7 +167,12 @@ _ANSWERS: dict[str, Schema] = {
                  series=by_name(many(of(at=TEXT, mean=NUMBER, max=NUMBER)))),
     "support": of(format=WHOLE, created_at=TEXT, missing=many(of(gateway=TEXT, part=TEXT, why=TEXT)),
                   gateways=many(of(name=TEXT, node_id=TEXT))),
-    "propose": of(revision=WHOLE, delivered=FLAG),
+    **dict.fromkeys(("propose", "restore_revision", "confirm_settings", "revert_settings"),
+                    of(revision=WHOLE, delivered=FLAG)),
+    "revisions": of(more=FLAG, revisions=many(of(
+        revision=WHOLE, author=TEXT, user=TEXT, changed_at=TEXT, automatic=FLAG, in_force=FLAG, same_as_in_force=FLAG,
+        obstacle=TEXT, compared_with=maybe(WHOLE), differences=many(of(label=TEXT, before=TEXT, after=TEXT)),
+        more_differences=WHOLE))),
     "aliases": of(aliases=many(of(line=WHOLE, address=TEXT, port=TEXT, note=TEXT)), left_out=many(TEXT),
                   findings=many(ref("Finding"))),
     "preflight": ref("Checks"),
