@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from http.client import HTTPResponse
 
+from .sentence import Sentence
+
 #: OpenSSL's reasons: the server has chosen a version that we refuse, or has refused ours.
 OLD_TLS_VERSION = ("UNSUPPORTED_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
 
@@ -22,11 +24,11 @@ def read_body(response: HTTPResponse, most: int) -> bytes:
 
 def handshake_failure(error: OSError) -> str:
     """Explain a failed TLS handshake, as a phrase that follows the server's name."""
-    reason = getattr(error, "reason", None) or error.strerror or "no answer"
+    reason = getattr(error, "reason", None) or error.strerror or Sentence("no answer")
     if reason in OLD_TLS_VERSION:
-        return "speaks only an old version of TLS, below 1.2"
+        return Sentence("supports only TLS versions below 1.2")
     if reason == "UNSAFE_LEGACY_RENEGOTIATION_DISABLED" or reason.endswith("_TOO_SMALL"):
-        return f"speaks TLS in a way that is no longer safe ({reason})"
+        return Sentence("uses insecure TLS settings (%(reason)s)", reason=reason)
     if reason.startswith(("SSLV3_ALERT_", "TLSV1_", "TLSV13_")):  # only a TLS server sends alerts
-        return f"speaks TLS, but refuses the handshake ({reason})"
-    return f"does not speak TLS as expected ({reason})"
+        return Sentence("refuses the TLS handshake (%(reason)s)", reason=reason)
+    return Sentence("does not answer with TLS (%(reason)s)", reason=reason)

@@ -7,13 +7,12 @@ from functools import partial
 import click
 
 from ..cli.base import call, cluster, command, print_json, say
-from ..translate import gettext as _
 from . import text as files_words
 
 
 @cluster.group("files")
 def files_group() -> None:
-    """Directories that both gateways have: the passive one copies the active one's."""
+    """Show and control file replication."""
 
 
 _files_command = partial(command, group=files_group)
@@ -21,13 +20,13 @@ _files_command = partial(command, group=files_group)
 
 @_files_command
 def _status(as_json: bool) -> None:
-    """Say whether both gateways have the same files, and what waits for you."""
+    """Show the status of file replication."""
     found = call("status")
     if as_json:
         return print_json(found["files"] or {})
     summary = files_words.describe(found)
     if summary is None:
-        return say(_("No files are kept as one: there is no other gateway, or the firmware declares none."))
+        return say("No files are replicated: there is no other gateway, or the firmware declares no directories.")
     print_files(summary)
     for row in summary.rows:
         say(f"  {row.sign} {row.name}: {row.text}")
@@ -41,24 +40,30 @@ def _status(as_json: bool) -> None:
 @_files_command
 @click.argument("name")
 def allow_deletions(name: str, as_json: bool) -> None:
-    """Let the deletions be done that wait, on the passive gateway."""
+    """Approve pending file deletions.
+
+    Run it on the passive gateway.
+    """
     answer = call("files_allow", tree=name)
     if as_json:
         return print_json(answer)
-    return say(_("%(n)s deletions are done now.", n=f"{answer['allowed']:,}"))
+    return say(f"Deletions approved: {answer['allowed']:,}.")
 
 
 @_files_command
 def sync_now(as_json: bool) -> None:
-    """Look at all files now, on the passive gateway."""
+    """Compare and copy all files now.
+
+    Run it on the passive gateway.
+    """
     answer = call("files_sync")
     if as_json:
         return print_json(answer)
-    return say(_("All files are looked at now."))
+    return say("All files are being compared now.")
 
 
 def print_files(summary: files_words.FilesWords | None) -> None:
     if summary is not None:
-        say(_("Files:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())
+        say(f"Files: {summary.sign} {summary.text} {summary.remedy}".rstrip())
         if summary.progress:
             say(f"  {summary.progress}")

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from typing import Annotated, Literal, Self
 
-from ..errors import ConfigError
+from ..errors import ConfigError, cause_of
 from ..settings.values import REQUIRED, Json, read, write
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
@@ -49,9 +49,9 @@ def check_pattern(pattern: object) -> str:
     if not isinstance(pattern, str) or not pattern.isprintable() or not 0 < len(pattern) <= 200:
         return "must be printable and have 1 to 200 characters"
     if pattern != pattern.strip() or re.search(r"[\[\]\\/]", pattern):
-        return "must be a name, in which * and ? stand for others; without brackets, slashes and spaces at its ends"
+        return "must be a name with the wildcards * and ?, without brackets, slashes, or spaces at either end"
     if "**" in pattern or pattern in (".", ".."):
-        return "is no name"
+        return "is not a valid name"
     return ""
 
 
@@ -108,9 +108,10 @@ class Tree:
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
-            raise self._refuse("its name must be small letters, digits, - and _, 32 at most", "For example portal.")
+            raise self._refuse("its name must have at most 32 lower-case letters, digits, - and _",
+                               "For example portal.")
         if self.name == "global":  # a section of rsync's own
-            raise self._refuse("this name is taken", "Choose another one.")
+            raise self._refuse("this name is reserved", "Choose another one.")
         self._check_path()
         if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
             raise self._refuse(f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp'].")
@@ -127,14 +128,15 @@ class Tree:
         if path != "/" and any(part in ("", ".", "..") for part in path[1:].split("/")):
             raise self._refuse("path must be written without //, . and .., and not end with a slash", "Correct it.")
         if re.search(r"[%#;\\\"]", path):  # they mean something to rsync's configuration
-            raise self._refuse("path must not hold % # ; \\ or a quotation mark", "Choose another directory.")
+            raise self._refuse("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
         if path in _NEVER or any(path.startswith(f"{root}/") for root in _NEVER_BELOW):
-            raise self._refuse(f"{path} is the system's own", "Declare the directory of the firmware's files alone.")
+            raise self._refuse(f"{path} is a system directory", "Declare only the directory with the firmware's files.")
         never = excluder(())
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
-                raise self._refuse(f"what is called {part} is never sent", "Backups, certificates and the licence are "
-                                   "each gateway's own; choose another directory.")  # fmt: skip
+                raise self._refuse(f"directories named {part} are never replicated",
+                                   "Data backups, certificates and the licence belong to one gateway. Choose another "
+                                   "directory.")  # fmt: skip
 
     def _refuse(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
@@ -173,7 +175,7 @@ class Files:
         try:
             return read(cls, json.loads(text))
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"What is declared of files cannot be read: {error!r:.100}") from None
+            raise ConfigError(f"The declared directories cannot be read: {cause_of(error):.100}") from None
 
 
 def tree_from(data: object) -> Tree:
@@ -182,14 +184,14 @@ def tree_from(data: object) -> Tree:
     :raises ConfigError: it cannot work; names the field.
     """
     if not isinstance(data, Mapping):
-        raise ConfigError(f"Files: {data!r:.60} is not a mapping.", "State name and path.")
+        raise ConfigError(f"Files: {data!r:.60} is not a mapping.", "Use a dict with name and path.")
     known = {field.name for field in fields(Tree)}
     for name in data:
         if name not in known:
-            raise ConfigError(f"Files: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
+            raise ConfigError(f"Files: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
     for name in ("name", "path"):
         if name not in data:
-            raise ConfigError(f"Files {data.get('name', '')!r:.60}: {name} is missing.", "State it.")
+            raise ConfigError(f"Files {data.get('name', '')!r:.60}: {name} is missing.", "Add it.")
     values: Json = {key: tuple(value) if isinstance(value, list) else value for key, value in data.items()}
     return Tree(**values)
 
@@ -200,14 +202,15 @@ def check_together(trees: tuple[Tree, ...]) -> None:
     :raises ConfigError: they cannot be declared together.
     """
     if len(trees) > MAX_TREES:
-        raise ConfigError(f"Files: more than {MAX_TREES} directories are declared.", "Declare one above them.")
+        raise ConfigError(f"Files: more than {MAX_TREES} directories are declared.",
+                          "Declare a common parent directory.")
     names = [tree.name for tree in trees]
     for name in sorted(name for name in set(names) if names.count(name) > 1):
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
     for outer in trees:
         for other in trees:
             if outer is not other and f"{other.path}/".startswith(f"{outer.path}/"):
-                raise ConfigError(f"Files: {other.path} ({other.name}) lies in {outer.path} ({outer.name}).",
+                raise ConfigError(f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
                                   "Declare one of the two.")  # fmt: skip
 
 

@@ -12,7 +12,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..sentence import Sentence
 
 _CLOSE_WRITE, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x8, 0x40, 0x80, 0x100, 0x200
@@ -48,9 +48,10 @@ class _Queue:
         self._wanted = wanted | _ONLYDIR | _DONT_FOLLOW | _EXCL_UNLINK
         self.descriptor: int = _libc.inotify_init1(os.O_CLOEXEC | os.O_NONBLOCK)
         if self.descriptor < 0:
-            raise ClusterError(Sentence("Files cannot be watched: %(get_errno)s.",
-                                        get_errno=os.strerror(ctypes.get_errno())),
-                               "Raise the sysctl fs.inotify.max_user_instances.")  # fmt: skip
+            code = ctypes.get_errno()
+            raise ClusterError(Sentence("Files cannot be watched: %(why)s.",
+                                        why=cause_of(OSError(code, os.strerror(code)))),
+                               Sentence("Raise the sysctl fs.inotify.max_user_instances."))  # fmt: skip
         self.close = weakref.finalize(self, os.close, self.descriptor)
         self._prefixes: dict[int, bytes] = {}  # by watch descriptor
 

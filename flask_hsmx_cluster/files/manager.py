@@ -25,12 +25,12 @@ from ..linux.clock import boot_time_s
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import routes_between
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import status
 from .config import Files, Tree, Way, way
 from .dry_run import DELETIONS_PART, MAX_DELETIONS
-from .preflight import host_key, login_problem
-from .status import Seen, tree_state
+from .preflight import LOGIN_REMEDY, host_key, login_problem
+from .status import ACCESS_REMEDY, Seen, tree_state
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
@@ -152,13 +152,14 @@ class FilesManager(WorkerManager[FilesProcess]):
         try:
             answer = self._rpc.ask("files_facts", timeout_s=3.0, facts=self._facts())
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
-            log.debug("The other gateway has not told its keys: %s", error.message)
+            log.debug("The other gateway has not sent its keys: %s", error.message)
             return
         self._peer_facts = status.facts(answer.get("facts"))
 
     def _facts(self) -> dict[str, str]:
         if not self._own:
-            raise RequestRefused("Files are not set up on this gateway yet.", "Repeat it in a few seconds.")
+            raise RequestRefused(Sentence("File replication is not set up on this gateway yet."),
+                                 Sentence("Try again in a few seconds."))
         return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
 
     def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -203,11 +204,11 @@ class FilesManager(WorkerManager[FilesProcess]):
                 self._rpc.ask("files_changed", timeout_s=3.0, **arguments)
             except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
                 self._changes.clear()
-                return f"not told: {error.message}"
+                return f"not reported: {error.message}"
             if self._changes and self._changes[0] is message:
                 self._changes.popleft()
             count += 1
-        return f"{count} told"
+        return f"{count} reported"
 
     def _on_changed(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         incarnation, revision, trees = status.changes(arguments)
@@ -246,7 +247,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._passed.wait(1.0)
             self._passed.clear()
         self._soon(COMPARE)
-        return "under way" if busy else f"{len(trees)} looked at"
+        return "under way" if busy else f"{len(trees)} compared"
 
     def compare(self) -> str:
         """See whether both gateways have the same files; on the passive one, pull what differs."""
@@ -265,14 +266,14 @@ class FilesManager(WorkerManager[FilesProcess]):
         self.update_alarms()
         differing = [name for name, same in equal.items() if not same and there[name] and name in here]
         if found.get("busy") or not differing:
-            return f"{sum(equal.values())} of {len(self._names())} alike"
+            return f"{sum(equal.values())} of {len(self._names())} identical"
         for name in differing:
             last = found["results"].get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
             if not last["asks"] and self._seen.may_pull(name, boot_time_s()):
                 # A pass by size and time did not remove the difference, so contents are compared.
                 looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
                 self._pull({name: None}, repair=looked)
-        return f"{', '.join(differing)} not alike"
+        return f"different: {', '.join(differing)}"
 
     def _ask_state(self) -> dict[str, str]:
         """Return the other gateway's digests.
@@ -285,7 +286,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             questions={name: result["asks"] for name, result in results.items() if result["asks"]},
         )  # fmt: skip
         if answer.get("role") != "active":
-            raise RequestRefused("The other gateway is not active: nothing is pulled from it.")
+            raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
         there = status.trees(answer.get("trees"))
         self._seen.there = there
         return there
@@ -314,7 +315,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: this gateway is not passive.
         """
         if self._cluster.role() != "passive":
-            raise RequestRefused("This gateway is not passive: it pulls nothing.", "Do it on the passive gateway.")
+            raise RequestRefused(Sentence("Only the passive gateway copies files."),
+                                 Sentence("Do this on the passive gateway."))
         self._soon(WHOLE)
         return {"begun": True}
 
@@ -325,10 +327,11 @@ class FilesManager(WorkerManager[FilesProcess]):
         """
         waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
-            raise RequestRefused(Sentence("No deletions wait in %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
-                                 "See its passive gateway.")
+            raise RequestRefused(Sentence("No deletions are pending for %(tree)s on this gateway.",
+                                          tree=f"{tree!r:.40}"),
+                                 Sentence("Approve deletions on the passive gateway."))
         self._worker.ask("allow", tree=tree, deletions=waiting)
-        text = Sentence("%(waiting)s deletions in the files %(tree)s were allowed", waiting=f"{waiting:,}", tree=tree)
+        text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)
         self._cluster.store.record("files_allowed", "info", text)
         self._pull({tree: None})
         return {"allowed": waiting}
@@ -362,12 +365,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         if heads is None or not self._cluster.has_peer(heads):
             return
         if problem is not None:
-            yield Alarm("files", "warning", Sentence("Files are not kept as one: %(why)s", why=problem.message),
+            yield Alarm("files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message),
                         problem.remedy)
         if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
             yield Alarm("files_login", "warning",
-                        Sentence("The other gateway cannot log in for its files: %(wrong)s", wrong=wrong),
-                        "See docs/files.md.")  # fmt: skip
+                        Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
+                        LOGIN_REMEDY)  # fmt: skip
         for tree in self._files.trees:
             yield from self._tree_alarms(tree)
 
@@ -375,44 +378,46 @@ class FilesManager(WorkerManager[FilesProcess]):
         state = tree_state(tree.name, tree.path, self._cluster.role(), self._seen, boot_time_s())
         if state["state"] == "asks_there":
             yield Alarm(f"peer_files_asks_{tree.name}", "critical",
-                        Sentence("%(asks)s files %(name)s are gone here: the other gateway still has them, and asks "
-                                 "before it deletes them", asks=f"{state['asks']:,}", name=tree.name),
-                        "See why they are gone; then go to the other gateway's own page Files.")  # fmt: skip
+                        Sentence("%(asks)s files in directory %(name)s were deleted on this gateway. The other "
+                                 "gateway keeps its copies until you approve the deletion.", asks=f"{state['asks']:,}",
+                                 name=tree.name),
+                        Sentence("Find out why they were deleted. Then open the Files page of the other gateway."))
         elif state["asks"]:
-            text = Sentence("The other gateway lacks %(asks)s of the %(of)s files %(name)s that are here: nothing is "
-                            "deleted before you allow it (limit: %(deletions_part)s or %(limit)s)",
-                            asks=f"{state['asks']:,}", of=f"{state['of']:,}", name=tree.name,
-                            deletions_part=f"{DELETIONS_PART:.0%}", limit=f"{MAX_DELETIONS:,}")
+            text = Sentence("The other gateway no longer has %(asks)s of the %(of)s files in directory %(name)s. This "
+                            "gateway keeps its copies until you approve the deletion (limit: %(share)s or %(limit)s "
+                            "files).", asks=f"{state['asks']:,}", of=f"{state['of']:,}", name=tree.name,
+                            share=f"{DELETIONS_PART:.0%}", limit=f"{MAX_DELETIONS:,}")
             yield Alarm(f"files_asks_{tree.name}", "critical", text,
-                        Sentence("See why they are gone. If it was on purpose, allow it on this gateway's page Files, "
-                                 "or: flask cluster files allow-deletions %(name)s", name=tree.name))  # fmt: skip
+                        Sentence("Find out why they were deleted. If it was intended, approve the deletion on this "
+                                 "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
+                                 name=tree.name))  # fmt: skip
         if state["state"] == "failed":
             yield Alarm(f"files_failed_{tree.name}", "warning",
-                        Sentence("The files %(name)s cannot be copied: %(error)s",
+                        Sentence("Directory %(name)s cannot be copied: %(error)s",
                                  name=tree.name, error=state["error"]),
-                        state["remedy"] or "It is tried again by itself.")  # fmt: skip
+                        state["remedy"] or Sentence("It is retried automatically."))  # fmt: skip
         if state["state"] == "absent":
             yield Alarm(f"files_absent_{tree.name}", "warning",
-                        Sentence("%(path)s is not there, or cannot be read", path=tree.path),
-                        "Make it, for the agent's user to read and write; see docs/files.md.")  # fmt: skip
+                        Sentence("%(path)s is missing or not readable.", path=tree.path),
+                        joined([Sentence("Create the directory."), ACCESS_REMEDY]))  # fmt: skip
         if state["unreadable"]:
             count, first = state["unreadable_count"], state["unreadable"][0]
             yield Alarm(f"files_unreadable_{tree.name}", "warning",
-                        Sentence("%(count)s of the files %(name)s cannot be read, such as %(first)s",
+                        Sentence("Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
                                  count=f"{count:,}", name=tree.name, first=first),
-                        "Let the agent's user read them; see docs/files.md.")  # fmt: skip
+                        Sentence("Give the agent's user read access to them."))  # fmt: skip
         if state["state"] == "undeclared":
             yield Alarm(f"files_undeclared_{tree.name}", "warning",
-                        Sentence("The other gateway declares no files %(name)s", name=tree.name),
-                        "Give both gateways the same firmware and configuration.")  # fmt: skip
+                        Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
+                        Sentence("Give both gateways the same firmware and configuration."))  # fmt: skip
 
     def _record(self, found: dict[str, Any]) -> None:
         """Record one event for each set of archived files."""
         for name, result in (found.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
                 self._recorded[name] = result["aside"]
-                text = Sentence("Files %(name)s that the other gateway lacks, or has otherwise, were kept aside",
-                                name=name)
+                text = Sentence("Files in directory %(name)s that differed from the other gateway's, or existed only "
+                                "on this gateway, were archived.", name=name)
                 self._cluster.store.record("files_aside", "info", text, [result["aside"]])
 
 

@@ -13,6 +13,10 @@ from ..errors import Finding, RequestRefused
 from ..sentence import Sentence
 from .config import Files
 from .ssh import public_key
+from .status import ACCESS_REMEDY
+
+LOGIN_REMEDY = Sentence("Install openssh-server. Give the agent's user the shell /bin/sh, and the agent's state "
+                        "directory as its home directory.")
 
 
 def check_files(config: AgentConfig) -> Iterator[Finding]:
@@ -28,14 +32,14 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                           Sentence("Install %(package)s.", package=package), blocking=False)  # fmt: skip
     if wrong := login_problem(config.state_dir, host_key(files)):
         yield Finding("files_login",
-                      Sentence("Nobody can log in to %(node_name)s to copy its files: %(wrong)s.",
+                      Sentence("The other gateway cannot log in to %(node_name)s to copy files: %(wrong)s.",
                                node_name=config.node_name, wrong=wrong),
-                      "See docs/files.md.", blocking=False)  # fmt: skip
+                      LOGIN_REMEDY, blocking=False)
     for tree in files.trees:
         if not os.access(tree.path, os.R_OK | os.W_OK | os.X_OK):
-            text = Sentence("%(path)s on %(node_name)s is not there, or the agent's user cannot read and write it.",
+            text = Sentence("%(path)s on %(node_name)s is missing, or the agent's user cannot read and write it.",
                             path=tree.path, node_name=config.node_name)
-            yield Finding("files_directory", text, "See docs/files.md.", blocking=False)
+            yield Finding("files_directory", text, ACCESS_REMEDY, blocking=False)
 
 
 def host_key(files: Files) -> str:
@@ -49,14 +53,14 @@ def host_key(files: Files) -> str:
 def login_problem(state_dir: str, key: str) -> str:
     """Return why an ssh login as the agent's user would fail, or "". ``key`` comes from :func:`host_key`."""
     if not key:
-        return "this gateway's sshd has no host key that can be read. Is openssh-server installed?"
+        return Sentence("sshd has no readable host key")
     try:
         user = pwd.getpwuid(os.getuid())
     except KeyError:
-        return "the agent's user is not in the system's list"
+        return Sentence("the agent's user has no system account")
     if os.path.realpath(user.pw_dir) != os.path.realpath(state_dir):
         return Sentence("the home directory of the agent's user is %(pw_dir)s instead of %(state_dir)s",
                         pw_dir=user.pw_dir, state_dir=state_dir)
     if os.path.basename(user.pw_shell) in ("nologin", "false"):
-        return Sentence("the shell of the agent's user is %(pw_shell)s: it lets nothing run", pw_shell=user.pw_shell)
+        return Sentence("the shell of the agent's user is %(pw_shell)s, which runs no commands", pw_shell=user.pw_shell)
     return ""

@@ -18,13 +18,14 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import dry_run
 from .config import STAGING, TEMPORARY, Tree
 from .rsync import Source, pull
 from .state_files import StateFiles
+from .status import ACCESS_REMEDY
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
@@ -189,7 +190,7 @@ class Puller:
                 result.error, result.remedy = error.message, error.remedy
             except Exception as error:  # the next one may succeed
                 log.exception("A pass of %s failed", name)
-                result.error = f"{getattr(error, 'strerror', None) or error}"[:300]
+                result.error = cause_of(error)[:300]
             result.remember(self.results.get(name))
             result.at, result.seconds = boot_time_s(), boot_time_s() - began
             with self._lock:
@@ -234,27 +235,27 @@ class Puller:
                     self._pull_paths(tree, source, paths, result)
                 return
             except SourceUnreachable as error:  # the next link resumes the transfer
-                failures.append(f"{source.host}: {error.message}")
-        why = "; ".join(failures) or "no link"
-        raise ClusterError(Sentence("The other gateway could not be reached for its files (%(why)s).", why=why),
-                           "See whether its sshd, or its rsync daemon, answers, and the firewalls.")  # fmt: skip
+                failures.append(joined([source.host, error.message], ": "))
+        why = joined(failures, "; ") or Sentence("no link is configured")
+        raise ClusterError(Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
+                           Sentence("Check its sshd or rsync daemon, and the firewalls."))  # fmt: skip
 
     def _prepare(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
-            raise ClusterError(Sentence("%(path)s is no directory on this gateway.", path=tree.path),
-                               "Make it, for the agent to write in.")
+            raise ClusterError(Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
+                               joined([Sentence("Create the directory."), ACCESS_REMEDY]))
         temporary = root / TEMPORARY
         try:
             if temporary.is_symlink() or (temporary.exists() and temporary.stat().st_uid != os.geteuid()):
-                raise ClusterError(Sentence("%(temporary)s is not the agent's own.", temporary=temporary),
-                                   "Remove it.")  # could point anywhere
+                raise ClusterError(Sentence("%(temporary)s is not owned by the agent's user.", temporary=temporary),
+                                   Sentence("Remove it."))  # could point anywhere
             temporary.mkdir(mode=0o700, exist_ok=True)
             for former in temporary.iterdir():  # left by an interrupted pass
                 former.unlink()
         except OSError as error:
-            raise ClusterError(Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=error.strerror),
-                               "Let the agent's user write there; see docs/files.md.") from None  # fmt: skip
+            raise ClusterError(Sentence("%(path)s cannot be written: %(why)s.", path=tree.path, why=cause_of(error)),
+                               ACCESS_REMEDY) from None  # fmt: skip
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
@@ -265,9 +266,9 @@ class Puller:
         new = {path for path, at in self._new.get(tree.name, {}).items() if at > since}
         plan = dry_run.planned(dry_run.without(named, lines), lambda name: _length(os.path.join(tree.path, name)), new)
         if not dry_run.has_space(plan.size, _free(tree.path)):
-            raise ClusterError(Sentence("There is no room for %(size)s bytes of %(name)s.",
+            raise ClusterError(Sentence("There is not enough disk space for %(size)s bytes of %(name)s.",
                                         size=f"{plan.size:,}", name=tree.name),
-                               "Make room on the disk.")
+                               Sentence("Free some disk space."))
         with self._lock:
             asks = dry_run.needs_approval(
                 plan.deleted_files, here, self._allowed.get(tree.name, 0), self._deleted_lately(tree.name),
@@ -285,11 +286,11 @@ class Puller:
         if backup is not None and not _same_disk(tree.path, backup.parent) and not dry_run.has_space(
             plan.replaced, _free(str(backup.parent))
         ):
-            raise ClusterError(Sentence("There is no room for the %(replaced)s bytes of %(name)s that only this "
-                                        "gateway has: they are kept aside before anything is overwritten.",
+            raise ClusterError(Sentence("There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
+                                        "that only this gateway has. Nothing is overwritten until they are archived.",
                                         replaced=f"{plan.replaced:,}", name=tree.name),
-                               Sentence("Make room on the disk of %(parent)s; what lies there may be moved elsewhere.",
-                                        parent=backup.parent))
+                               Sentence("Free some space on the disk of %(parent)s. You can move its contents "
+                                        "elsewhere.", parent=backup.parent))
         if plan.files or plan.deletions:
             argv = pull(self._rsync, source, tree, *files, delete_most=0 if asks else plan.deletions,
                         backup_dir=str(backup or ""), checksum=repair)  # fmt: skip
@@ -374,8 +375,8 @@ class Puller:
         progress = self._running[tree.name]
         progress.files, progress.size = files, size
         if not dry_run.has_space(0, _free(tree.path)):
-            raise ClusterError(Sentence("The copy of %(name)s was ended: the disk is nearly full.", name=tree.name),
-                               "Make room on the disk.")
+            raise ClusterError(Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
+                               Sentence("Free some disk space."))
 
     def _lines(
         self, argv: list[str], given: bytes = b"", result: PullResult | None = None
@@ -415,10 +416,10 @@ class Puller:
             harmless = all(map(_TRUNCATED.search, complaints.splitlines()))
             result.partly = message if code == _PARTIAL and not harmless else ""
         elif code in _LOCAL_ERRORS:
-            raise ClusterError(Sentence("The copy failed: %(message)s", message=message),
-                               "See the agent's log and the disk.")
+            raise ClusterError(Sentence("Copying failed: %(message)s", message=message),
+                               Sentence("Check the disk and the agent's log (journalctl -u hsmx-cluster-agent)."))
         elif code not in (_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT):
-            raise SourceUnreachable(message or Sentence("rsync ended with %(code)s", code=code))
+            raise SourceUnreachable(message or Sentence("rsync exited with status %(code)s", code=code))
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Sequence
 
 from ..errors import RequestRefused
+from ..sentence import Sentence
 
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
@@ -26,7 +27,8 @@ def public_key(text: object) -> str:
     """
     found = _KEY.match(text) if isinstance(text, str) else None
     if found is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[found.end() :])):
-        raise RequestRefused("This is not a public key of ssh.", "Are both gateways up to date?")
+        raise RequestRefused(Sentence("The ssh public key is invalid."),
+                             Sentence("Install the same version on both gateways."))
     return f"{found[1]} {found[2]}"
 
 

@@ -13,9 +13,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux import file_io
 from ..logs import Trouble
+from ..sentence import Sentence
 from .config import Tree, path_rules, rsync_rules
 from .rsync import USER, serve_text
 from .ssh import authorized_keys, known_hosts, public_key, serve_command
@@ -73,13 +74,13 @@ class StateFiles:
         """
         paths = sorted(paths)
         trouble = self._unwritten.setdefault(
-            tree.name, Trouble(log, f"What is not copied of {tree.name} can be written again", logging.WARNING)
+            tree.name, Trouble(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
         )
         try:
             _write(self.protected(tree), path_rules(paths, b"P"))
             _write(self.served(tree), rsync_rules(tree.exclude).encode() + path_rules(paths))
         except OSError as error:
-            trouble.failed(f"What is not copied of {tree.name} cannot be written, so nothing is: {error}")
+            trouble.failed(f"The filter rules of {tree.name} cannot be written, so nothing is copied: {error}")
             for file in (self.protected(tree), self.served(tree)):
                 file.unlink(missing_ok=True)
         else:
@@ -105,9 +106,13 @@ class StateFiles:
         try:
             subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=True)
         except FileNotFoundError:
-            raise ClusterError("ssh is not installed: files are not copied.", "Install openssh-client.") from None
+            raise ClusterError(Sentence("ssh is not installed: files are not copied."),
+                               Sentence("Install openssh-client.")) from None
         except (OSError, subprocess.SubprocessError) as error:
-            raise ClusterError(f"No key for the copying of files could be made: {error}"[:300]) from None
+            refused = isinstance(error, subprocess.CalledProcessError)
+            why = Sentence("ssh-keygen failed") if refused else cause_of(error)
+            raise ClusterError(Sentence("The key for file replication could not be generated: %(why)s.", why=why),
+                               Sentence("Check the disk of the agent's state directory.")) from None
 
     def write(self, trees: Sequence[Tree], peer: PeerKeys, ssh_port: int, over_ssh: bool, rsync: str) -> None:
         """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..errors import RequestRefused
+from ..sentence import Sentence
 from .config import MAX_PATHS, MAX_TREES, is_inside
 from .ssh import public_key
 
@@ -17,6 +18,8 @@ AGAIN_S = 10.0
 #: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
 IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
 Paths = dict[str, list[str] | None]
+ACCESS_REMEDY = Sentence("Give the agent's user read and write access, and add the directory to ReadWritePaths of the "
+                         "agent's systemd unit.")
 
 
 @dataclass
@@ -95,7 +98,7 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
     passive = role == "passive"
     error, remedy = result.get("error", ""), result.get("remedy", "")
     if not error and result.get("partly") and not seen.is_alike(name):
-        error, remedy = result["partly"], "Let the agent's user read and write them; see docs/files.md."
+        error, remedy = result["partly"], ACCESS_REMEDY
     if here is None:
         state = "waiting"
     elif not here["digest"]:
@@ -157,7 +160,7 @@ def facts(report: Any) -> dict[str, str]:
 
 
 def changes(report: Any) -> tuple[str, int, Paths]:
-    """Return incarnation, revision, and what has changed by tree; a path that leads out of its tree stands for all."""
+    """Return incarnation, revision, and what has changed by tree. A path outside its tree means the whole tree."""
     try:
         incarnation, revision, trees = report["incarnation"], report["revision"], report["trees"]
         fits = len(trees) <= MAX_TREES and type(revision) is int and isinstance(incarnation, str)
@@ -208,4 +211,5 @@ def _paths(paths: Any) -> list[str] | None:
 
 
 def _unreadable() -> RequestRefused:
-    return RequestRefused("What the other gateway says of its files cannot be read.", "Are both gateways up to date?")
+    return RequestRefused(Sentence("The other gateway's report on its files cannot be read."),
+                          Sentence("Install the same version on both gateways."))

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from ..sentence import joined
 from ..services.text import SIGNS, Kind, Row
 from ..text import status as words
 from ..translate import gettext as _
-from ..translate import ngettext
+from ..translate import ngettext, number
 
 
 @dataclass(frozen=True)
@@ -68,56 +69,58 @@ def describe(status: dict[str, Any]) -> FilesWords | None:
 def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
     states = {tree["state"] for tree in files["trees"]}
     if files["problem"]:
-        return "warn", _("The files are not kept as one: %(why)s", why=files["problem"]), files["remedy"]
+        return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
     if "asks" in states:
-        return "bad", _("Many files are gone on %(peer)s: nothing is deleted here before you allow it.", peer=peer), ""
+        return "bad", _("Many files were deleted on %(peer)s. The copies here are kept until you approve.",
+                        peer=peer), ""
     if "asks_there" in states:
-        return "bad", _("Many files are gone here: %(peer)s deletes nothing before you allow it there.", peer=peer), ""
+        return "bad", _("Many files were deleted here. %(peer)s keeps its copies until you approve there.",
+                        peer=peer), ""
     if states & {"failed", "absent", "undeclared"}:
-        return "warn", _("Not all files are the same on both gateways."), ""
+        return "warn", _("Some files differ between the gateways."), ""
     if "copying" in states:
         return "info", _("Files are being copied from %(peer)s.", peer=peer), ""
     if states == {"synchronised"}:
         return "ok", _("Both gateways have the same files."), ""
-    return "info", _("Whether both gateways have the same files is being looked at."), ""
+    return "info", _("The files of both gateways are being compared."), ""
 
 
 def _row(tree: dict[str, Any], peer: str) -> Row:
-    count = ngettext("1 file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=words.size(tree["size"]))
+    count = ngettext("%(n)s file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=words.size(tree["size"]))
     state = tree["state"]
     by_state: dict[str, tuple[Kind, str]] = {
-        "synchronised": ("ok", _("%(count)s, the same on %(peer)s", count=count, peer=peer)),
-        "copying": ("info", _("%(count)s here, more are coming", count=count)),
-        "behind": ("info", _("%(count)s here, not yet the same as on %(peer)s", count=count, peer=peer)),
-        "asks": ("bad", _("%(n)s deletions wait for you", n=f"{tree['asks']:,}")),
-        "asks_there": ("bad", _("%(n)s deletions wait for you on %(peer)s's own page Files", n=f"{tree['asks']:,}",
-                                peer=peer)),
-        "failed": ("warn", _("could not be copied: %(why)s", why=f"{tree['error']} {tree['remedy']}".strip())),
-        "absent": ("warn", _("%(path)s is not there, or cannot be read", path=tree["path"])),
-        "undeclared": ("warn", _("%(peer)s declares no files of this name", peer=peer)),
-        "waiting": ("plain", _("nothing is known of %(peer)s's files yet", peer=peer)),
+        "synchronised": ("ok", _("%(count)s, identical on %(peer)s", count=count, peer=peer)),
+        "copying": ("info", _("%(count)s here, more are being copied", count=count)),
+        "behind": ("info", _("%(count)s here, not yet identical on %(peer)s", count=count, peer=peer)),
+        "asks": ("bad", _("deletions awaiting your approval: %(n)s", n=number(tree["asks"]))),
+        "asks_there": ("bad", _("deletions awaiting your approval on the Files page of %(peer)s: %(n)s",
+                                n=number(tree["asks"]), peer=peer)),
+        "failed": ("warn", _("could not be copied: %(why)s", why=joined([tree["error"], tree["remedy"]]))),
+        "absent": ("warn", _("%(path)s is missing or not readable", path=tree["path"])),
+        "undeclared": ("warn", _("%(peer)s does not declare this directory", peer=peer)),
+        "waiting": ("plain", _("no report from %(peer)s yet", peer=peer)),
     }
     kind, text = by_state[state]
     if tree["unreadable_count"]:
-        text += " · " + _("%(n)s cannot be read", n=f"{tree['unreadable_count']:,}")
+        text += " · " + _("unreadable: %(n)s", n=number(tree["unreadable_count"]))
         kind = "warn"
     if tree["left_out"]:
-        text += " · " + _("%(n)s links, special or too large files are left out", n=f"{tree['left_out']:,}")
+        text += " · " + _("skipped links, special files and oversized files: %(n)s", n=number(tree["left_out"]))
     if tree["aside"]:
-        text += " · " + _("what this gateway had otherwise is kept in %(path)s", path=tree["aside"])
+        text += " · " + _("this gateway's differing files are archived in %(path)s", path=tree["aside"])
     return Row(kind, tree["name"], text)
 
 
 def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
     for tree in trees:
         if tree["asks"] and tree["state"] != "asks_there":
-            text = _("%(peer)s no longer has %(n)s of the %(all)s files of %(name)s that are here. If they were "
-                     "deleted there on purpose, allow it. If not, look there first: here they are safe.",
-                     peer=peer, n=f"{tree['asks']:,}", all=f"{tree['of']:,}", name=tree["name"])  # fmt: skip
+            text = _("%(peer)s no longer has %(n)s of the %(all)s files in %(name)s. If they were deleted on purpose, "
+                     "approve the deletion. If not, investigate on %(peer)s first. The copies here are safe until you "
+                     "approve.", peer=peer, n=number(tree["asks"]), all=number(tree["of"]), name=tree["name"])
             yield Question(tree["name"], text, tuple(tree["examples"]))
 
 
 def _progress(progress: dict[str, Any]) -> str:
     return _("%(name)s: %(done)s of %(all)s files, %(bytes)s of %(of)s", name=progress["tree"],
-             done=f"{progress['files']:,}", all=f"{progress['of_files']:,}", bytes=words.size(progress["size"]),
+             done=number(progress["files"]), all=number(progress["of_files"]), bytes=words.size(progress["size"]),
              of=words.size(progress["of_size"]))  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from flask import Blueprint, flash, redirect, url_for
 
 from ..translate import gettext as _
+from ..translate import number
 from ..web import forms
 from ..web.access import needs
 from ..web.page import FLASH, Answer, call, demand, page
@@ -28,7 +29,7 @@ def sync_files() -> Answer:
     """Start a full pass over the files."""
     demand(forms.ActionForm())
     call("files_sync")
-    flash(_("All files are looked at now."), FLASH)
+    flash(_("All files are being compared now."), FLASH)
     return redirect(url_for(".files"), 303)
 
 
@@ -37,5 +38,5 @@ def allow_deletions(name: str) -> Answer:
     """Approve pending deletions."""
     demand(forms.ActionForm())
     answer = call("files_allow", tree=name)
-    flash(_("%(n)s deletions are done now.", n=f"{answer['allowed']:,}"), FLASH)
+    flash(_("Deletions approved: %(n)s.", n=number(answer["allowed"])), FLASH)
     return redirect(url_for(".files"), 303)

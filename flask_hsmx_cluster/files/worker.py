@@ -20,8 +20,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
+from ..sentence import Sentence
 from ..worker import AgentSocket, sockets_to_agent
 from .config import STEPS_SOCKET, Files, reportable_paths
 from .puller import PASSES_AT_ONCE, Puller
@@ -57,7 +58,7 @@ def serve_steps(path: Path, steps: Steps) -> None:
         listener.listen()
     except OSError as error:
         listener.close()
-        log.warning("A hand-over will not wait for files: %s cannot be made (%s)", path, error)
+        log.warning("A failover will not wait for files: %s cannot be created (%s)", path, error)
     else:
         threading.Thread(target=_accept_steps, args=(listener, steps), name="steps", daemon=True).start()
 
@@ -104,7 +105,7 @@ class FilesWorker:
             return {"ok": False, "error": error.as_dict()}
         except Exception as error:
             log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(f"{message['verb']}: {error}"[:300]).as_dict()}
+            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
@@ -119,7 +120,7 @@ class FilesWorker:
         keys = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
         rsync = shutil.which("rsync")
         if rsync is None:
-            raise ClusterError("rsync is not installed: files are not copied.", "Install rsync.")
+            raise ClusterError(Sentence("rsync is not installed: files are not copied."), Sentence("Install rsync."))
         self._state = self._state or StateFiles(state_dir)
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
@@ -184,14 +185,15 @@ class FilesWorker:
     ) -> dict[str, Any]:
         """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
         if self._puller is None or self._state is None or self._files is None:
-            raise ClusterError("Files are not set up yet.")
+            raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
         files, directory = self._files, str(self._state.directory)
         ssh = shutil.which("ssh")
         sources = []
         for local, host in routes:
             if self._transport == "ssh":
                 if ssh is None:
-                    raise ClusterError("ssh is not installed: files are not copied.", "Install openssh-client.")
+                    raise ClusterError(Sentence("ssh is not installed: files are not copied."),
+                                       Sentence("Install openssh-client."))
                 sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
             else:
                 password = str(self._state.password)
@@ -237,7 +239,7 @@ class FilesWorker:
 
         with self._compared:
             if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
-                log.info("The hand-over goes on before the last writes to the files %s are confirmed", ", ".join(late))
+                log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
         with self._lock:

@@ -8,18 +8,18 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summariz
 from typing import Any
 
 from ..errors import ConfigError, Finding
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
 #: Labels of the ports' purposes.
 USES = {
-    Use.SETTINGS: "settings and pairing",
-    Use.SSH: "files",
-    Use.RSYNC: "files",
-    Use.DATABASE: "the database",
-    Use.HEARTBEATS: "heartbeats",
-    Use.CONNECTIONS: "guests' connections",
+    Use.SETTINGS: Sentence("settings and pairing"),
+    Use.SSH: Sentence("files"),
+    Use.RSYNC: Sentence("files"),
+    Use.DATABASE: Sentence("database"),
+    Use.HEARTBEATS: Sentence("heartbeats"),
+    Use.CONNECTIONS: Sentence("guests' connections"),
 }
 #: Maximum number of kernel rules to examine.
 MAX_RULES = 5000
@@ -58,24 +58,23 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
         covered = [] if rule.for_others else [service for service in services if rule.covers(service)]
         if not covered:
             continue
-        ports = ", ".join(f"{service.port}/{service.protocol} ({USES[service.use]})" for service in covered)
-        be = "is" if len(covered) == 1 else "are"
-        known = " or ".join(dict.fromkeys(str(peer.address) for peer in peers)) or "such as 192.0.2.2"
+        ports = joined((Sentence("%(port)s (%(use)s)", port=f"{service.port}/{service.protocol}", use=USES[service.use])
+                        for service in covered), ", ")
+        known = ", ".join(dict.fromkeys(str(peer.address) for peer in peers))
+        remedy = (Sentence("Allow only the other gateway's addresses as the source: %(known)s.", known=known) if known
+                  else Sentence("Allow only the other gateway's addresses as the source, for example 192.0.2.2."))
         wide = [source for source in rule.sources if source.num_addresses > 1]
         if not rule.sources:
-            yield Finding("firewall_anybody",
-                          Sentence("%(ports)s %(be)s open to anybody: %(where)s names no source address.",
-                                   ports=ports, be=be, where=rule.where),
-                          Sentence("Give it a single source address, the other gateway's: %(known)s.", known=known),
-                          blocking=False)
+            text = Sentence("Open to anybody: %(ports)s. There is no source address in %(where)s.", ports=ports,
+                            where=rule.where)
+            yield Finding("firewall_anybody", text, remedy, blocking=False)
         elif wide:
-            names = ", ".join(map(str, wide[:3])) + (f" and {len(wide) - 3} more" if len(wide) > 3 else "")
-            ranges = "a whole range" if len(wide) == 1 else "whole ranges"
-            yield Finding("firewall_range",
-                          Sentence("%(ports)s %(be)s open to %(names)s, %(ranges)s, by %(where)s.",
-                                   ports=ports, be=be, names=names, ranges=ranges, where=rule.where),
-                          Sentence("Name single addresses in its place: the other gateway's, %(known)s.", known=known),
-                          blocking=False)
+            names = ", ".join(map(str, wide[:3]))
+            if len(wide) > 3:
+                names = Sentence("%(ranges)s and %(n)s more", ranges=names, n=len(wide) - 3)
+            text = Sentence("Open to a whole address range: %(ports)s. The source in %(where)s is %(ranges)s.",
+                            ports=ports, ranges=names, where=rule.where)
+            yield Finding("firewall_range", text, remedy, blocking=False)
 
 
 def stated(rules: Iterable[Any]) -> list[Allowed]:
@@ -96,12 +95,13 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
             note = "".join(char for char in str(rule.get("note") or "")[:64] if char.isprintable())
-            where = f"rule {number}" + (f" (“{note}”)" if note else "")
+            where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
-        except (KeyError, TypeError, ValueError) as error:
-            raise ConfigError(
-                f"Rule {number} of the firewall cannot be read: {error!r:.80}.", "See docs/firewall.md for its form."
-            ) from None
+        except (KeyError, TypeError, ValueError):
+            raise ConfigError(Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
+                              Sentence("Each rule is a dict with protocol (tcp or udp), port (1 to 65535), "
+                                       "and optionally source (an address or a network), note and "
+                                       "for_others.")) from None
     return found
 
 
@@ -185,9 +185,10 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
         elif meta != "nfproto" and field not in ("daddr",):
             raise _UnsupportedRule
     if accepts and ports != () and sources != ():
-        chain = f"the packet rule in table {rule['family']} {rule['table']}, chain {rule['chain']}"
-        note = rule.get("comment")
-        yield Allowed(protocol, ports or (), sources or (), _printable(chain + (f" (“{note}”)" if note else "")))
+        chain = Sentence("the nftables rule in table %(table)s, chain %(chain)s",
+                         table=_printable(f"{rule['family']} {rule['table']}"), chain=_printable(str(rule["chain"])))
+        note = _printable(str(rule.get("comment") or ""))
+        yield Allowed(protocol, ports or (), sources or (), joined([chain, note and f"(“{note}”)"]))
 
 
 def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
@@ -229,4 +230,4 @@ def _items(data: Any, key: str) -> list[Any]:
 
 
 def _printable(text: str) -> str:
-    return "".join(char for char in text[:200] if char.isprintable())
+    return "".join(char for char in text[:64] if char.isprintable())

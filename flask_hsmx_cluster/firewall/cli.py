@@ -10,30 +10,29 @@ import click
 from ..cli.base import cluster, command, print_finding, print_json, say
 from ..errors import Finding
 from ..extension import firewall as firewall_report
-from ..translate import gettext as _
 from . import text as words
 
 
 @cluster.group("firewall")
 def firewall() -> None:
-    """What the other gateway needs of this one's firewall."""
+    """Show and check firewall rules."""
 
 
 _firewall_command = partial(command, group=firewall)
 _PEERS = click.option("--peer", "peers", multiple=True, metavar="ADDRESS",
-                      help="Address of the other gateway; default: those of the settings in force.")
+                      help="Address of the other gateway. Default: its addresses in the current settings.")
 
 
 @_firewall_command
 @_PEERS
 @click.option("--format", "form", type=click.Choice(["table", "nft", "iptables"]), default="table")
 def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
-    """Print the rules that let the other gateway in."""
+    """Print the rules the other gateway needs."""
     report = firewall_report(peers)
     if as_json:
         return print_json(report)
     if not report["rules"]:
-        say(_("There is no other gateway yet: name its addresses with --peer."), err=True)
+        say("There is no other gateway yet. Give its addresses with --peer.", err=True)
         sys.exit(1)
     if form != "table":
         return click.echo(report["nftables" if form == "nft" else "iptables"], nl=False)
@@ -45,7 +44,10 @@ def _rules(peers: tuple[str, ...], form: str, as_json: bool) -> None:
 @_firewall_command
 @_PEERS
 def _check(peers: tuple[str, ...], as_json: bool) -> None:
-    """Say which rules let in more than the other gateway; exit code 1 if there are any."""
+    """Find rules that allow too much.
+
+    Lists the rules that open the cluster's ports to more than the other gateway. Exits with 1 if there are any.
+    """
     report = firewall_report(peers)
     if as_json:
         print_json({"findings": report["findings"], "closes": report["closes"], "table": report["table"]})
@@ -55,6 +57,6 @@ def _check(peers: tuple[str, ...], as_json: bool) -> None:
         for text in filter(None, (words.closing(report), words.table(report))):
             say(text)
         if not report["findings"]:
-            say(_("No rule lets in more than single addresses."))
+            say("No rule allows more than single addresses.")
     if report["findings"]:
         sys.exit(1)

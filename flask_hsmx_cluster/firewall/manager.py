@@ -125,12 +125,12 @@ class FirewallManager(Manager):
             yield from ports.check_tried(ports.trials_from(reply["tried"]), here, peer.name, own, cluster.config)
             theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
         except (ClusterError, KeyError, TypeError, ValueError) as error:
-            why = error.message if isinstance(error, ClusterError) else "its answer cannot be read."
+            why = error.message if isinstance(error, ClusterError) else Sentence("its answer cannot be read.")
             yield Finding("ports_untried",
-                          Sentence("%(name)s could not be asked to try the ports of %(own)s: %(why)s",
+                          Sentence("%(name)s could not be asked to test the TCP ports of %(own)s: %(why)s",
                                    name=peer.name, own=own, why=why),
-                          "See the ports that are closed in the other direction first; both gateways must be up to "
-                          "date.",
+                          Sentence("First open the ports that are closed in the other direction. Both gateways must "
+                                   "be up to date."),
                           blocking=False)
         yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, cluster.config)
         yield from ports.check_heard(self._heard(), here, port, peer.name, own)
@@ -142,7 +142,8 @@ class FirewallManager(Manager):
         try:
             wanted = ports.services_from(arguments.get("services"))
         except ValueError:
-            raise RequestRefused("The ports cannot be read.", "Are both gateways up to date?") from None
+            raise RequestRefused(Sentence("The list of TCP ports cannot be read."),
+                                 Sentence("Install the same version on both gateways.")) from None
         settings = self._cluster.require_heads().applied.settings
         found = ports.try_ports(routes_between(settings, self._cluster.node_id, sender), wanted)
         return {"tried": [vars(trial) for trial in found], "services": [service.as_dict() for service in self._tried()],
@@ -168,7 +169,7 @@ def _named(texts: Sequence[str]) -> list[Peer]:
             if "%" in text or address.is_multicast or address.is_unspecified or address.is_loopback:
                 raise ValueError
         except ValueError:
-            raise RequestRefused(Sentence("%(text)s is not an address of a gateway.", text=repr(text[:60])),
-                                 "Enter single addresses, such as 192.168.254.2.") from None
+            raise RequestRefused(Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
+                                 Sentence("Enter single addresses, such as 192.168.254.2.")) from None
         found.append(Peer(address))
     return found

@@ -89,9 +89,9 @@ class PacketTable:
         if not self.wanted or problem is None:
             return []
         return [Alarm("firewall_table", "warning",
-                      Sentence("The cluster's own packet rules cannot be set on this gateway: %(why)s",
+                      Sentence("The agent's own firewall rules cannot be set on this gateway: %(why)s",
                                why=problem.message),
-                      problem.remedy or "It is tried again every few seconds by itself.")]  # fmt: skip
+                      problem.remedy or Sentence("It is retried automatically every few seconds."))]  # fmt: skip
 
     @property
     def kept(self) -> bool:
@@ -110,8 +110,8 @@ class PacketTable:
         self._body, self._listing = body, self._kernel.listed(TABLE) if body else ""
         if lost:
             self._record(
-                "firewall_restored", "warning", "The cluster's own packet rules were set again.",
-                ["somebody had changed them" if present else "somebody had removed them"],
+                "firewall_restored", "warning", Sentence("The agent's own firewall rules were restored."),
+                [Sentence("they had been changed") if present else Sentence("they had been removed")],
             )
         return "set again" if lost else "set" if body else "removed"
 

@@ -18,7 +18,7 @@ def use(rule: dict[str, Any]) -> str:
 
 def link(rule: dict[str, Any]) -> str:
     """Return over which link a rule's packets come; empty if that is not known."""
-    return {"sync": _("synchronisation"), "backup": _("backup"), "service": _("service"), "": ""}[rule["link"]]
+    return {"sync": _("sync link"), "backup": _("backup link"), "service": _("guest network"), "": ""}[rule["link"]]
 
 
 def versions(report: dict[str, Any]) -> str:
@@ -26,21 +26,22 @@ def versions(report: dict[str, Any]) -> str:
     own, peer = report["firmware"], report["peer_firmware"]
     ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}
     if len(ports) > 1:
-        text = _("This gateway runs firmware %(own)s, the other one %(peer)s.", own=own, peer=peer) if peer else _(
+        text = _("This gateway runs firmware %(own)s, the other gateway %(peer)s.", own=own, peer=peer) if peer else _(
             "This gateway runs firmware %(own)s.", own=own)  # fmt: skip
-        return text + " " + _("Files need port %(rsync)s before 5.2.03, and port %(ssh)s from then on: keep both until "
-                              "both gateways are new. Then remove the rules for %(rsync)s.", **ports)  # fmt: skip
+        return text + " " + _("File replication uses TCP port %(rsync)s before firmware 5.2.03, and TCP port %(ssh)s "
+                              "from then on. Keep both open until both gateways are upgraded. Then remove the rules "
+                              "for %(rsync)s.", **ports)  # fmt: skip
     if not peer:
         return _("These are the rules for firmware %(own)s on both gateways.", own=own)
-    return _("Both gateways speak alike: firmware %(own)s here, %(peer)s there.", own=own, peer=peer)
+    return _("Both gateways use the same ports (firmware %(own)s and %(peer)s).", own=own, peer=peer)
 
 
 def table(report: dict[str, Any]) -> str:
     """Return what the agent's own packet rules do; empty where there are none."""
     return {
         "off": "",
-        "kept": _("The agent's own packet rules close what only the other gateway uses for everybody else."),
-        "waits": _("The agent's own packet rules are not in place: there is no other gateway yet, or the kernel "
+        "kept": _("The agent's own firewall rules close the cluster's ports to everyone except the other gateway."),
+        "waits": _("The agent's own firewall rules are not in place: there is no other gateway yet, or the kernel "
                    "refused them (see the alarms)."),
     }[report["table"]]  # fmt: skip
 
@@ -48,9 +49,9 @@ def table(report: dict[str, Any]) -> str:
 def closing(report: dict[str, Any]) -> str:
     """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
     if report["closes"] is None:
-        return _("This gateway's packet rules could not be read, so they were not checked. Is Debian's nftables "
-                 "installed?")  # fmt: skip
+        return _("This gateway's firewall rules could not be read, so they were not checked. Check that the Debian "
+                 "package nftables is installed.")  # fmt: skip
     if report["closes"]:
         return ""
-    return _("No packet rule of this gateway closes anything: whoever reaches it may try these ports. A firewall that "
-             "drops what is not allowed, with the rules of this page in it, mends that.")  # fmt: skip
+    return _("This gateway's firewall blocks nothing, so anyone who can reach it can connect to these ports. Set up a "
+             "firewall that drops by default, and add the rules for the other gateway.")  # fmt: skip

@@ -14,8 +14,8 @@ from functools import partial
 from typing import Any
 
 from .. import logs
-from ..errors import ClusterError
-from ..sentence import Sentence
+from ..errors import ClusterError, cause_of
+from ..sentence import Sentence, joined, with_keys
 from . import mail, syslog, webhook
 from .config import Target
 from .delivery import ALL_S, DeliveryFailed, PartlyDelivered
@@ -34,9 +34,9 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
     except PartlyDelivered as partly:
         return {"ok": True, "answer": partly.message, "flaw": partly.flaw, "later": list(partly.later)}
     except ClusterError as error:
-        return {"ok": False, "answer": f"{error.message} {error.remedy}".strip()}
+        return {"ok": False, "answer": joined([error.message, error.remedy])}
     except Exception as error:
-        return {"ok": False, "answer": f"It could not be sent: {type(error).__name__}."}
+        return {"ok": False, "answer": Sentence("The message could not be sent: %(why)s.", why=cause_of(error))}
 
 
 def main() -> None:
@@ -48,12 +48,12 @@ def main() -> None:
     signal.alarm(within_s)
     result = answer(request)
     signal.alarm(0)
-    print(json.dumps(result))
+    print(json.dumps(with_keys(result)))
 
 
 def _on_timeout(within_s: int, *_: object) -> None:
-    raise DeliveryFailed(Sentence("The server kept us waiting for more than %(seconds)s s.", seconds=within_s),
-                         "See its log for what is slow.")
+    raise DeliveryFailed(Sentence("The server took more than %(seconds)s s.", seconds=within_s),
+                         Sentence("Check the server's log."))
 
 
 if __name__ == "__main__":

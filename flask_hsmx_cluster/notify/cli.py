@@ -10,14 +10,16 @@ import click
 from ..cli.base import Function, call, cluster, command, print_json, say
 from ..settings.cli import list_entries, save_change, save_entry
 from ..settings.values import Json
-from ..translate import gettext as _
 from . import config
 from .web import TARGETS, describe_state, describe_test, normalised
 
 
 @cluster.group("notify")
 def notify_group() -> None:
-    """Who is told of alarms and important events: by e-mail, webhook or syslog."""
+    """Manage notification targets.
+
+    Alarms and important events are sent by e-mail, webhook or syslog.
+    """
 
 
 _notify_command = partial(command, group=notify_group)
@@ -26,26 +28,26 @@ _notify_command = partial(command, group=notify_group)
 def _options(function: Function) -> Function:
     """Add a target's options. An omitted option keeps its value."""
     for names, kind, text in (
-        ("--remind-h", int, "A reminder while an alarm lasts, after so many hours; 0: none."),
-        ("--repeat-min", int, "The same alarm again at the earliest after so many minutes."),
-        ("--least", click.Choice(config.SEVERITIES), "The least severity that is told."),
-        ("--fingerprint", str, "SHA-256 of the server's certificate, if no authority vouches for it."),
-        ("--to recipients", str, "E-mail: to whom; several are separated by commas."),
+        ("--remind-h", int, "Hours between reminders while an alarm lasts; 0: no reminders."),
+        ("--repeat-min", int, "Minimum minutes between notifications of the same alarm."),
+        ("--least", click.Choice(config.SEVERITIES), "Lowest severity to send."),
+        ("--fingerprint", str, "SHA-256 of the server's certificate, if it is not from a trusted CA."),
+        ("--to recipients", str, "E-mail: recipients, separated by commas."),
         ("--from sender", str, "E-mail: the sender's address."),
-        ("--user", str, "E-mail: user name, if the server wants one."),
-        ("--security", click.Choice(list(config.SECURITY)), "E-mail: how the server is spoken to."),
+        ("--user", str, "E-mail: user name, if the server requires one."),
+        ("--security", click.Choice(list(config.SECURITY)), "E-mail: encryption."),
         ("--address", str, "Mail server, webhook's URL, or udp://, tcp:// or unix: of a syslog server."),
     ):
         function = click.option(*names.split(), type=kind, help=text)(function)
-    function = click.option("--on/--off", "enabled", default=None, help="Whether it is told anything.")(function)
+    function = click.option("--on/--off", "enabled", default=None, help="Enable or disable the target.")(function)
     return click.option("--password-stdin", is_flag=True,
-                        help="Read the password, or the webhook's signing key, from the input.")(function)
+                        help="Read the password or the webhook's signing key from standard input.")(function)
 
 
 @_notify_command
 def _list(as_json: bool) -> None:
-    """List the targets, and how they are on this gateway."""
-    list_entries(TARGETS, "targets", _line, _("Nobody is told of alarms."), as_json)
+    """List the targets and their status."""
+    list_entries(TARGETS, "targets", _line, "There are no notification targets.", as_json)
 
 
 @_notify_command
@@ -53,7 +55,10 @@ def _list(as_json: bool) -> None:
 @click.argument("name")
 @_options
 def add(**options: Any) -> None:
-    """Add a target. Test it afterwards."""
+    """Add a target.
+
+    Check it afterwards with the command test.
+    """
     save_entry(TARGETS, normalised(options), {**vars(config.Target("", "", "")), "recipients": []})
 
 
@@ -61,7 +66,10 @@ def add(**options: Any) -> None:
 @click.argument("name")
 @_options
 def change(**options: Any) -> None:
-    """Change a target; what is not given stays. For another server or user name the password is needed again."""
+    """Change a target.
+
+    Omitted options keep their values. A new server or user name requires the password again.
+    """
     save_entry(TARGETS, normalised(options))
 
 
@@ -76,7 +84,10 @@ def remove(name: str, as_json: bool) -> None:
 @click.argument("name")
 @click.pass_context
 def test(context: click.Context, name: str, as_json: bool) -> None:
-    """Send a test message from this gateway, and print what the server said. It fails if that was not delivered."""
+    """Send a test message from this gateway.
+
+    Prints the server's reply. Exits with 1 if the message was not delivered.
+    """
     answer = call("notify_test", name=name)
     if as_json:
         print_json(answer)

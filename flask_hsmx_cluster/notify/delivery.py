@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..http_tls import OLD_TLS_VERSION, handshake_failure
 from ..sentence import Sentence
 
@@ -32,6 +32,7 @@ ANSWER_S = 30.0
 ALL_S = 20
 #: Characters of a server's answer that are shown.
 MAX_ANSWER = 200
+CHECK_PORT = Sentence("Check the port and the encryption setting.")
 
 
 class DeliveryFailed(ClusterError):
@@ -58,36 +59,38 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
     """Translate a network or TLS error into a message with a remedy."""
     where = Sentence("%(host)s port %(port)s", host=host, port=port) if port else host
     if isinstance(error, socket.gaierror):
-        return DeliveryFailed(Sentence("There is no address for the name %(host)s.", host=host),
-                              "Check the name, and this gateway's DNS.")
+        return DeliveryFailed(Sentence("The host name %(host)s cannot be resolved.", host=host),
+                              Sentence("Check the name and this gateway's DNS settings."))
     if isinstance(error, ssl.SSLCertVerificationError):
         return DeliveryFailed(Sentence("The certificate of %(host)s is not trusted: %(verify_message)s.",
                                        host=host, verify_message=error.verify_message),
-                              "Enter its fingerprint if it is the right server.")  # fmt: skip
+                              Sentence("If it is the right server, enter its fingerprint."))  # fmt: skip
     if isinstance(error, ssl.SSLError):
         old = getattr(error, "reason", None) in OLD_TLS_VERSION
-        remedy = "Turn on TLS 1.2 or later there." if old else "Is it the right port, and the right protection?"
+        remedy = Sentence("Enable TLS 1.2 or later on the server.") if old else CHECK_PORT
         return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=handshake_failure(error)), remedy)
     if isinstance(error, TimeoutError):
         return DeliveryFailed(Sentence("%(where)s does not answer in time.", where=where),
-                              "Is it reachable from this gateway?")
+                              Sentence("Check that it is reachable from this gateway."))
     if isinstance(error, ConnectionRefusedError):
         return DeliveryFailed(Sentence("%(where)s refuses the connection.", where=where),
-                              "Does the server run, and on this port?")
+                              Sentence("Check that the server is running on this port."))
     if isinstance(error, FileNotFoundError):
-        return DeliveryFailed(Sentence("There is no %(host)s on this gateway.", host=host), "Does a syslog daemon run?")
+        return DeliveryFailed(Sentence("%(host)s does not exist on this gateway.", host=host),
+                              Sentence("Check that a syslog daemon is running."))
     if isinstance(error, OSError) and error.strerror:
-        return DeliveryFailed(Sentence("%(where)s cannot be reached: %(why)s.", where=where, why=error.strerror),
-                              "Is it reachable from this gateway?")
-    return DeliveryFailed(Sentence("%(where)s answered something unexpected: %(error)s",
-                                   where=where, error=excerpt(str(error) or type(error).__name__)))
+        return DeliveryFailed(Sentence("%(where)s is not reachable: %(why)s.", where=where, why=cause_of(error)),
+                              Sentence("Check that it is reachable from this gateway."))
+    return DeliveryFailed(Sentence("%(where)s sent an unexpected reply: %(error)s",
+                                   where=where, error=excerpt(cause_of(error))))
 
 
 def excerpt(answer: str | bytes) -> str:
     """Shorten a server's reply to one printable line."""
     text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
     text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * MAX_ANSWER]).split())
-    return text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
+    text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
+    return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key
 
 
 def tls(fingerprint: str) -> ssl.SSLContext:
@@ -103,9 +106,10 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
     if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
-        raise DeliveryFailed(Sentence("%(host)s has another certificate than the one stated: its fingerprint is "
-                                      "%(shown)s.", host=host, shown=shown),
-                             "Was it renewed? Else somebody is in between.")  # fmt: skip
+        raise DeliveryFailed(Sentence("The certificate of %(host)s does not match the configured fingerprint. Its "
+                                      "fingerprint is %(shown)s.", host=host, shown=shown),
+                             Sentence("If the certificate was renewed, enter the new fingerprint. If not, the "
+                                      "connection is being intercepted."))  # fmt: skip
 
 
 def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:

@@ -10,13 +10,15 @@ import ssl
 import sys
 import termios
 from contextlib import closing, suppress
+from datetime import datetime
 from email.message import EmailMessage
 from email.utils import formatdate
 
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
+from ..translations.catalog import Translator
 from .config import Target, mail_server
-from .delivery import ANSWER_S, STEP_S, DeliveryFailed, PartlyDelivered, connect_verified, excerpt, failure
-from .message import Message, body, subject
+from .delivery import ANSWER_S, CHECK_PORT, STEP_S, DeliveryFailed, PartlyDelivered, connect_verified, excerpt, failure
+from .message import Layout, Message, Notice
 
 #: The EHLO name. By default, smtplib would block on a DNS lookup of the host name.
 HELLO = "[127.0.0.1]"
@@ -46,49 +48,73 @@ def send(target: Target, message: Message) -> str:
                     server.quit()
         return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
-        raise DeliveryFailed(Sentence("%(host)s does not accept user name and password: %(error)s",
+        raise DeliveryFailed(Sentence("%(host)s rejected the user name or password: %(error)s",
                                       host=host, error=_reply_text(error)),
-                             "Type them again.") from None  # fmt: skip
+                             Sentence("Enter them again.")) from None  # fmt: skip
     except smtplib.SMTPSenderRefused as error:
-        raise DeliveryFailed(Sentence("%(host)s does not accept the sender %(sender)s: %(error)s",
+        raise DeliveryFailed(Sentence("%(host)s rejected the sender %(sender)s: %(error)s",
                                       host=host, sender=target.sender, error=_reply_text(error)),
-                             "Which sender may this user have?") from None  # fmt: skip
+                             Sentence("Use a sender address that this account may use.")) from None  # fmt: skip
     except smtplib.SMTPRecipientsRefused as error:
         raise DeliveryFailed(_not_accepted(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
-        raise DeliveryFailed(Sentence("%(host)s cannot do that: %(error)s", host=host, error=excerpt(str(error))),
-                             "Choose another protection or port.") from None  # fmt: skip
+        raise DeliveryFailed(Sentence("%(host)s lacks a required feature: %(error)s", host=host,
+                                      error=excerpt(str(error))),
+                             Sentence("Choose another encryption setting or port.")) from None  # fmt: skip
     except smtplib.SMTPResponseException as error:
-        raise DeliveryFailed(Sentence("%(host)s does not take the mail: %(error)s",
+        raise DeliveryFailed(Sentence("%(host)s rejected the e-mail: %(error)s",
                                       host=host, error=_reply_text(error))) from None
     except UnicodeEncodeError:
-        raise DeliveryFailed("User name and password of a mail server have ASCII characters only.",
-                             "Choose another password.") from None  # fmt: skip
+        raise DeliveryFailed(Sentence("The mail server's user name and password must contain only ASCII characters."),
+                             Sentence("Choose another password.")) from None  # fmt: skip
     except (smtplib.SMTPException, ValueError) as error:  # ValueError: invalid base64 in an AUTH challenge
         if isinstance(error.__context__, TimeoutError):  # smtplib reports a timeout as a disconnect
             raise DeliveryFailed(Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port),
-                                 "Is it the right port, and the right protection?") from None  # fmt: skip
-        raise DeliveryFailed(Sentence("%(host)s does not speak SMTP as expected: %(error)s",
+                                 CHECK_PORT) from None  # fmt: skip
+        raise DeliveryFailed(Sentence("%(host)s does not answer with valid SMTP: %(error)s",
                                       host=host, error=excerpt(str(error))),
-                             "Is it the right port, and the right protection?") from None  # fmt: skip
+                             CHECK_PORT) from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
 
 
 def written(target: Target, message: Message) -> EmailMessage:
     """Return the mail. Its headers are set by :mod:`email`, which refuses line breaks in them."""
-    mail = EmailMessage()
+    mail, layout = EmailMessage(), _MailLayout(message)
     mail["From"] = target.sender
     mail["To"] = ", ".join(target.recipients)
-    mail["Subject"] = subject(message)
+    mail["Subject"] = layout.subject()
     mail["Date"] = formatdate(localtime=False)
     plain = "".join(char for char in message.news[0].id if char.isascii() and char.isalnum())
     mail["Message-ID"] = f"<{plain or 'test'}.{len(message.news)}@hsmx-cluster.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
     if message.severity == "critical":
         mail["Importance"] = "high"
-    mail.set_content(body(message))
+    body = layout.body()
+    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")  # not every server takes 8 bits
+    mail["Content-Language"] = message.language
     return mail
+
+
+class _MailLayout(Layout):
+    """For people: in the configured language and the gateway's time zone, with the user who caused an event."""
+
+    labels = {
+        "raised": Sentence("ALARM"), "reminder": Sentence("REMINDER"), "over": Sentence("CLEARED"),
+        "passed": Sentence("RAISED AND CLEARED"), "event": Sentence("EVENT"), "test": Sentence("TEST"),
+    }  # fmt: skip
+
+    def say(self, text: str) -> str:
+        return Translator(self.message.language).gettext(text)
+
+    def time(self, iso: str) -> str:
+        try:
+            return Translator(self.message.language).format_time(datetime.fromisoformat(iso).astimezone(), "seconds")
+        except (ValueError, OverflowError, OSError):  # an invalid time from the peer
+            return iso
+
+    def paragraph(self, notice: Notice) -> list[str]:
+        return [*super().paragraph(notice), *([Sentence("User: %(user)s", user=notice.user)] if notice.user else [])]
 
 
 def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
@@ -126,8 +152,9 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
             code, words = server.getreply()
         except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
             if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
-                raise DeliveryFailed("The mail did not reach the server as a whole.",
-                                     "See its log, and whether large packets get there.") from None  # fmt: skip
+                raise DeliveryFailed(Sentence("The server did not receive the whole e-mail."),
+                                     Sentence("Check the server's log, and that large packets reach it "
+                                              "(MTU).")) from None  # fmt: skip
             return False
     if code // 100 != 2:
         raise smtplib.SMTPDataError(code, words)
@@ -142,16 +169,17 @@ def _unacknowledged(connection: socket.socket) -> bool:
 def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     """Return the success message, or raise :class:`PartlyDelivered`."""
     taken = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
-    words = (
-        f"The mail server has taken it for {taken}." if confirmed else
-        f"The mail server got the whole mail for {taken}, but did not confirm it. See its log for whether it went out."
-    )  # fmt: skip
+    if confirmed:
+        words = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=taken)
+    else:
+        words = Sentence("The mail server received the whole e-mail for %(recipients)s, but did not confirm it. Its "
+                         "log shows whether the e-mail was sent.", recipients=taken)
     if confirmed and not refused:
         return words
     permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
-    flaw = f"{'' if confirmed else words} {_not_accepted(permanent)}".strip()
+    flaw = joined(["" if confirmed else words, _not_accepted(permanent)])
     later = [recipient for recipient in refused if recipient not in permanent]
-    raise PartlyDelivered(f"{words} {_not_accepted(refused)}".strip(), flaw, later)
+    raise PartlyDelivered(joined([words, _not_accepted(refused)]), flaw, later)
 
 
 class _SMTP(smtplib.SMTP):
@@ -195,5 +223,5 @@ def _not_accepted(refused: Refusals) -> str:
         return ""
     reasons = "; ".join(f"{address}: {code} {excerpt(words).rstrip('.')}" for address, (code, words) in refused.items())
     temporary = all(code // 100 == 4 for code, _ in refused.values())
-    remedy = "If that lasts, see its log." if temporary else "Correct or remove the address."
-    return Sentence("The mail server does not accept %(reasons)s. %(remedy)s", reasons=reasons, remedy=remedy)
+    remedy = Sentence("If this persists, check its log.") if temporary else Sentence("Correct or remove the address.")
+    return Sentence("The mail server rejected %(reasons)s. %(remedy)s", reasons=reasons, remedy=remedy)

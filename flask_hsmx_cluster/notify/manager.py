@@ -18,10 +18,10 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..agent.workers import SenderProcess
 from ..alarms import Alarm, AlarmRegistry
-from ..errors import ClusterError, RequestRefused
+from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
+from ..sentence import Sentence, joined, restored, with_keys
 from ..settings.values import Json
 from . import policy
 from .config import Target
@@ -42,6 +42,8 @@ COVERED = (
     "apply_failed", "foreign_machine", "passive", "quarantined", "follow_failed", "stall", "late", "pairing_attempt",
     "settings_pending", "settings_refused", "preflight", "was_replaced", "terms_used_up",
 )  # fmt: skip
+#: The fields of an alarm in a report.
+_REPORTED = ("ident", "gateway", "key", "severity", "text", "remedy")
 #: Limit on the alarms in one report.
 MAX_TOLD = 200
 #: A passive gateway that is not ready is an alarm after this time, s.
@@ -99,14 +101,14 @@ def events(rows: Iterable[Mapping[str, Any]], gateway: str) -> list[Notice]:
     return [
         Notice("event", f"event_{gateway}_{row['id']}", clean(row["kind"]), gateway,
              "warning" if row["kind"] == "active" else row["severity"],
-             clean(row["text"]), at=clean(row["at"])).named()
+             clean(row["text"]), at=clean(row["at"]), user=clean(row.get("user") or "")).named()
         for row in rows
         if row["kind"] in NOTIFIED or (row["severity"] != "info" and not row["kind"].startswith(COVERED))
     ]  # fmt: skip
 
 
 def not_ready(status: Mapping[str, Any]) -> Alarm | None:
-    """Return the alarm that a fail-over would not work, if it would not and no other alarm says so."""
+    """Return the alarm that a failover would not work, if it would not and no other alarm says so."""
     explained = (
         any(alarm["severity"] == "critical" for alarm in status["alarms"]) or status["node"]["maintenance_left_s"]
     )
@@ -114,9 +116,9 @@ def not_ready(status: Mapping[str, Any]) -> Alarm | None:
         return None
     if status["peer"].get("maintenance"):
         return None
-    reasons = " ".join(status["readiness"]["reasons"])
-    return Alarm("not_ready", "warning", Sentence("A fail-over would not work now: %(reasons)s", reasons=reasons),
-                 "Look at the page Network / Cluster settings.")  # fmt: skip
+    reasons = joined(status["readiness"]["reasons"])
+    return Alarm("not_ready", "warning", Sentence("A failover would not work now: %(reasons)s", reasons=reasons),
+                 Sentence("See the cluster's status page."))  # fmt: skip
 
 
 class NotifyManager(Manager):
@@ -164,22 +166,22 @@ class NotifyManager(Manager):
             self._send_put_off(targets)
         if not targets:
             self._skip_events()
-            return "nobody is to be told"
+            return "no targets"
         status = self._status()
         own = self._own_alarms(status)
         self._take_up_events()
         if self._follows(status) and self._hand_over(own):
             self.speaks = False
-            return "told the active gateway"
+            return "forwarded to the active gateway"
         now = boot_time_s()
         self.speaks = status["node"]["role"] == "active" or now - self._in_step_at >= ALONE_AFTER_S
         if not self.speaks:
-            return "waits for the active gateway"
+            return "waiting for the active gateway"
         with self._lock:
             self._speak(targets, own, status, now)
             self._memory.save()
             queued = sum(len(state.waiting) for state in self._states().values())
-            return f"{len(self._sending)} under way, {queued} to tell"
+            return f"{len(self._sending)} sending, {queued} queued"
 
     def _states(self) -> dict[str, TargetState]:
         return self._memory.voices
@@ -267,11 +269,11 @@ class NotifyManager(Manager):
         try:
             self._sending[name] = self._send(target, self._message(news, wall, self._states()[name].dropped))
         except OSError as error:
-            self._states()[name].failed(f"The process that sends cannot be started: {error.strerror}.", boot_time_s())
+            self._states()[name].failed(_not_started(error), boot_time_s())
 
     def _message(self, news: tuple[Notice, ...], wall: str, dropped: int = 0) -> Message:
-        heads = self._cluster.require_heads()
-        return Message(self._cluster.config.node_name, heads.applied.settings.cluster_id, wall, news, dropped)
+        config, settings = self._cluster.config, self._cluster.require_heads().applied.settings
+        return Message(config.node_name, settings.cluster_id, wall, news, dropped, config.language)
 
     def _gather_results(self) -> None:
         for name, sending in list(self._sending.items()):
@@ -303,21 +305,22 @@ class NotifyManager(Manager):
         if alarms == handed and not events and not any(waiting.values()) and now - handed_at < HAND_OVER_INTERVAL_S:
             self._in_step_at = now
             return True
+        report = with_keys({
+            "events": [notice.as_dict() for notice in events],
+            "alarms": [{key: getattr(alarm, key) for key in _REPORTED} for alarm in alarms],
+            "waiting": {name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
+        })  # fmt: skip
         try:
-            answer = self._rpc.ask(
-                "news", timeout_s=3.0, events=[notice.as_dict() for notice in events],
-                alarms=[{key: getattr(alarm, key) for key in ("ident", "gateway", *Alarm._fields)} for alarm in alarms],
-                waiting={name: [notice.as_dict() for notice in news] for name, news in waiting.items()},
-            )  # fmt: skip
-            ledgers = dict(answer["told"])
+            answer = self._rpc.ask("news", timeout_s=3.0, **report)
+            histories = dict(answer["told"])
             with self._lock:
                 self._events = [notice for notice in self._events if notice not in events]
                 for name, state in self._states().items():
                     state.forget_waiting({notice.id for notice in waiting.get(name, ())})
-                    state.adopt(ledgers.get(name, []), now)
+                    state.adopt(histories.get(name, []), now)
                 self._memory.save()
         except (ClusterError, KeyError, TypeError, ValueError, AttributeError) as error:
-            log.debug("The active gateway was not told the news: %s", error)
+            log.debug("Notices could not be forwarded to the active gateway: %s", error)
             return False
         self._handed, self._in_step_at, self._peer_report = (now, alarms), now, None
         return True
@@ -326,16 +329,16 @@ class NotifyManager(Manager):
         """Accept the passive gateway's notices, and return the history."""
         now, targets = boot_time_s(), self.targets()
         if self._cluster.role() != "active":
-            raise RequestRefused("This gateway is not the active one.", "Tell people yourself.")
+            raise RequestRefused(Sentence("This gateway is not active."), Sentence("Send the notifications directly."))
         try:
-            other = self._cluster.node_id
+            report, other = restored(report, report.get("sentences")), self._cluster.node_id
             peer = self._cluster.require_heads().applied.settings.peer_of(other)
             alarms = collect_alarms(report["alarms"], sender, other, peer.name if peer else "")
             events = [Notice.from_dict(notice) for notice in list(report["events"])[:MAX_EVENTS]]
             waiting = {str(name): [Notice.from_dict(notice) for notice in list(news)[:MAX_EVENTS]]
                        for name, news in list(dict(report["waiting"]).items())[:MAX_EVENTS]}  # fmt: skip
         except (KeyError, TypeError, ValueError, AttributeError):
-            raise RequestRefused("This is no news.") from None
+            raise RequestRefused(Sentence("The forwarded notifications cannot be read.")) from None
         with self._lock:
             self._match(targets)
             self._peer_report = now, sender, alarms
@@ -359,16 +362,16 @@ class NotifyManager(Manager):
         target = next((candidate for candidate in heads.applied.settings.notify if candidate.name == name), None)
         if target is None:
             raise RequestRefused(Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
-                                 "Look at the list again.")
+                                 Sentence("Check the list of targets."))
         wall, gateway = _wall(), self._cluster.config.node_name
-        news = Notice("test", "test", "test", gateway, "info", "This is a test. Nothing is wrong.", at=wall).named()
+        text = Sentence("This is a test. Nothing is wrong.")
+        news = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
         began = boot_time_s()
         try:
             sending = self._send(target, self._message((news,), wall))
             arrived, answer = sending.wait()
         except OSError as error:
-            raise RequestRefused(Sentence("The process that sends cannot be started: %(why)s.",
-                                          why=error.strerror)) from None
+            raise RequestRefused(_not_started(error)) from None
         whole = arrived and not sending.flaw and not sending.later
         if arrived:
             with self._lock:  # the target is reachable again, so the back-off ends
@@ -401,11 +404,11 @@ class NotifyManager(Manager):
         with self._lock:
             return [
                 Alarm(f"notify_{name}", "warning",
-                      Sentence("%(name)s is not told of alarms: %(error)s", name=name, error=state.error)
+                      Sentence("Notifications to %(name)s are failing: %(error)s", name=name, error=state.error)
                       if state.failures >= FAILURES_SHOWN
                       else Sentence("Alarms may not reach every recipient of %(name)s: %(flaw)s",
                                     name=name, flaw=state.flaw),
-                      "Test it on the page Notifications.")
+                      Sentence("Test the target on the Notifications page."))
                 for name, state in self._states().items() if state.failures >= FAILURES_SHOWN or state.flaw
             ]  # fmt: skip
 
@@ -434,6 +437,10 @@ def _take_result(state: TargetState, sending: SenderProcess, arrived: bool, answ
             state.flaw = sending.flaw
         if sending.later:
             state.try_later(news, sending.later, answer, now)
+
+
+def _not_started(error: OSError) -> str:
+    return Sentence("The sending process cannot be started: %(why)s.", why=cause_of(error))
 
 
 def _wall() -> str:

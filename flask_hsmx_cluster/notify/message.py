@@ -7,6 +7,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 from uuid import uuid4
 
+from ..sentence import Sentence, joined, restored, with_keys
+
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
 #: be notified. ``event``: a recorded event. ``test``: an operator's test.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
@@ -15,9 +17,11 @@ SEVERITIES = ("info", "warning", "critical")
 LONGEST = 600
 #: Longest subject, characters.
 MAX_SUBJECT = 150
+#: Programs match these words in syslog and webhooks.
 _SIGNS = {
     "raised": "ALARM", "reminder": "STILL", "over": "OVER", "passed": "CAME AND WENT", "event": "EVENT", "test": "TEST",
 }  # fmt: skip
+_SEVERITY_NAMES = {"info": Sentence("info"), "warning": Sentence("warning"), "critical": Sentence("critical")}
 
 
 @dataclass(frozen=True)
@@ -31,6 +35,7 @@ class Notice:
     :param at: when it happened, ISO wall time.
     :param times: how often an alarm was raised since its last notice.
     :param id: lets a receiver detect duplicates.
+    :param user: who caused the event, if that is known.
     """
 
     kind: str
@@ -43,6 +48,7 @@ class Notice:
     at: str = ""
     times: int = 1
     id: str = ""
+    user: str = ""
 
     def named(self) -> Notice:
         """Return the notice with an id."""
@@ -57,12 +63,13 @@ class Notice:
 
         :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
         """
+        data = {"user": "", **data}  # version 0.1 has none
         words = {key: clean(data[key]) for key in vars(cls("", "", "", "", "", "")) if key != "times"}
         if words["kind"] not in KINDS or words["severity"] not in SEVERITIES:
-            raise ValueError("no news")
+            raise ValueError("invalid notice")
         times = data["times"]
         if type(times) is not int or not 0 < times < 10**6:
-            raise ValueError("no news")
+            raise ValueError("invalid notice")
         return cls(**words, times=times)
 
 
@@ -73,6 +80,8 @@ def clean(value: object) -> str:
     """
     if not isinstance(value, str):
         raise TypeError("no text")
+    if len(value) <= LONGEST and value.isprintable():
+        return value  # a sentence keeps its key
     return "".join(sign if sign.isprintable() else " " for sign in value[:LONGEST])
 
 
@@ -89,6 +98,7 @@ class Message:
     :param cluster: id of the cluster.
     :param at: when it is sent, ISO wall time.
     :param dropped: the number of notices that overflowed the queue.
+    :param language: of e-mails.
     """
 
     gateway: str
@@ -96,6 +106,7 @@ class Message:
     at: str
     news: tuple[Notice, ...]
     dropped: int = 0
+    language: str = "en"
 
     @property
     def severity(self) -> str:
@@ -104,30 +115,56 @@ class Message:
         return max(present, key=SEVERITIES.index, default="info")
 
     def as_dict(self) -> dict[str, Any]:
-        return {**vars(self), "news": [notice.as_dict() for notice in self.news]}
+        return with_keys({**vars(self), "news": [notice.as_dict() for notice in self.news]})
 
     @classmethod
     def from_dict(cls, data: dict[str, Any]) -> Message:
+        data = restored({key: value for key, value in data.items() if key != "sentences"}, data.get("sentences"))
         return cls(**{**data, "news": tuple(Notice.from_dict(notice) for notice in data["news"])})
 
 
-def subject(message: Message) -> str:
-    """Return one line that says the worst first."""
-    first = _by_urgency(message.news)[0]
-    more = f" (+{len(message.news) - 1})" if len(message.news) > 1 else ""
-    text = f"[{message.gateway}] {_SIGNS[first.kind]}: {first.text}"
-    room = MAX_SUBJECT - len(more)
-    return (text if len(text) <= room else text[: room - 1] + "…") + more
+class Layout:
+    """Subject and body of a message, in English and UTC, as webhooks get them."""
 
+    labels: Mapping[str, str] = _SIGNS
 
-def body(message: Message) -> str:
-    """Return the whole text, each alarm with what to do about it."""
-    parts = [_paragraph(notice) for notice in _by_urgency(message.news)]
-    if message.dropped:
-        parts.append(f"{message.dropped} more could not be kept while this message could not be delivered: see the "
-                     "events on the page Network / Cluster settings.")  # fmt: skip
-    parts.append(f"Sent by {message.gateway} at {_clock(message.at)}.")
-    return "\n\n".join(parts) + "\n"
+    def __init__(self, message: Message) -> None:
+        self.message = message
+
+    def subject(self) -> str:
+        """Return one line with the most urgent notice."""
+        first, *others = _by_urgency(self.message.news)
+        more = f" (+{len(others)})" if others else ""
+        text = f"[{self.message.gateway}] {self.say(self.labels[first.kind])}: {self.say(first.text)}"
+        room = MAX_SUBJECT - len(more)
+        return (text if len(text) <= room else text[: room - 1] + "…") + more
+
+    def body(self) -> str:
+        """Return the whole text, each alarm with its remedy."""
+        message = self.message
+        parts = [self.paragraph(notice) for notice in _by_urgency(message.news)]
+        if message.dropped:
+            parts.append([Sentence("Notifications dropped while delivery was failing: %(n)s. See the cluster's events.",
+                                   n=message.dropped)])
+        parts.append([Sentence("Sent by %(gateway)s at %(time)s.", gateway=message.gateway,
+                               time=self.time(message.at))])
+        return "\n\n".join("\n".join(map(self.say, lines)) for lines in parts) + "\n"
+
+    def paragraph(self, notice: Notice) -> list[str]:
+        """Return the lines of one notice."""
+        head = Sentence("%(label)s (%(severity)s), %(gateway)s, %(time)s", label=self.labels[notice.kind],
+                        severity=_SEVERITY_NAMES[notice.severity], gateway=notice.gateway, time=self.time(notice.at))
+        times = Sentence("It was raised %(n)s times.", n=notice.times) if notice.times > 1 else ""
+        lines: list[str] = [head, joined([notice.text, times])]
+        if notice.remedy and notice.kind in ("raised", "reminder"):
+            lines.append(Sentence("What to do: %(remedy)s", remedy=notice.remedy))
+        return lines
+
+    def say(self, text: str) -> str:
+        return text
+
+    def time(self, iso: str) -> str:
+        return f"{iso[:10]} {iso[11:19]} UTC"
 
 
 def line(news: Notice) -> str:
@@ -137,19 +174,8 @@ def line(news: Notice) -> str:
     return f"{_SIGNS[news.kind]}: {news.gateway}: {news.text}{times}{remedy}"
 
 
-def _paragraph(news: Notice) -> str:
-    times = f" It came {news.times} times." if news.times > 1 else ""
-    lines = [f"{_SIGNS[news.kind]} ({news.severity}), {news.gateway}, {_clock(news.at)}", f"{news.text}{times}"]
-    if news.remedy and news.kind in ("raised", "reminder"):
-        lines.append(f"What to do: {news.remedy}")
-    return "\n".join(lines)
-
-
 def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
     kinds = list(_SIGNS)
     return sorted(news, key=lambda notice: (
         notice.kind == "over", -SEVERITIES.index(notice.severity), kinds.index(notice.kind), notice.at))  # fmt: skip
 
-
-def _clock(iso: str) -> str:
-    return f"{iso[:10]} {iso[11:19]} UTC"

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ..sentence import Sentence, joined
 from .message import Notice, at_least
 
 #: Notices within this time are batched into one message, s.
@@ -23,7 +24,7 @@ MAX_WAITING = 100
 MAX_HISTORY = 300
 #: After a start a missing alarm does not count as cleared for this long, s. Its check may not have run yet.
 GRACE_S = 45.0
-#: Waits before each further attempt for recipients whom a mail server has put off, s; greylisting takes minutes.
+#: Waits before each further attempt for recipients whom a mail server has deferred, s; greylisting takes minutes.
 PUT_OFF_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
 #: Messages that may wait for that; of more the oldest are given up.
 MAX_PUT_OFF = 20
@@ -142,9 +143,8 @@ class TargetState:
         for at, notice in enumerate(self.waiting):
             if notice.ident == ident and notice.kind in ("raised", "reminder"):
                 if notice.kind == "raised":  # nobody knows yet that it was there
-                    self.waiting[at] = replace(
-                        notice, kind="passed", text=f"{notice.text} It was over at {wall[11:19]} UTC."
-                    )
+                    text = joined([notice.text, Sentence("It was cleared at %(time)s UTC.", time=wall[11:19])])
+                    self.waiting[at] = replace(notice, kind="passed", text=text)
                 else:
                     self.waiting[at] = replace(notice, kind="over", at=wall)
                 return
@@ -305,5 +305,5 @@ class TargetState:
 def _said(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:
     news, age_s, again = Notice.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
     if not 0 <= age_s < 1e9 or not 0 <= again < 10**6:
-        raise ValueError("no ledger")
+        raise ValueError("invalid history")
     return news.ident, AlarmHistory(news, now - age_s, row["open"] is True, again)

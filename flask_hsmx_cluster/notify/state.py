@@ -12,9 +12,11 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from ..errors import cause_of
 from ..linux import file_io
 from ..linux.clock import Moment, boot_time_s
 from ..logs import Trouble
+from ..sentence import restored, with_keys
 from .policy import TargetState
 
 log = logging.getLogger(__name__)
@@ -36,7 +38,7 @@ class StateFile:
     voices: dict[str, TargetState] = field(default_factory=dict)
     seen: int | None = None
     _written: str = ""
-    _trouble: Trouble = field(default_factory=lambda: Trouble(log, "What was told is kept on disk again"))
+    _trouble: Trouble = field(default_factory=lambda: Trouble(log, "The notification history can be saved again"))
 
     @classmethod
     def load(cls, directory: str) -> StateFile:
@@ -44,13 +46,14 @@ class StateFile:
         try:
             with path.open("rb") as file:
                 data = json.loads(file.read(MOST))
+            data = restored(data, data.get("sentences"))
             now, passed_s = boot_time_s(), max(0.0, -Moment(**data["at"]).left_s())
             voices = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
             return cls(path, voices, None if data["seen"] is None else int(data["seen"]))
         except FileNotFoundError:
             return cls(path)
         except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-            log.warning("What was told before cannot be read, alarms are told anew: %s", error)
+            log.warning("The notification history cannot be read, so alarms are notified again: %s", error)
             return cls(path)
 
     def save(self) -> None:
@@ -62,10 +65,10 @@ class StateFile:
             return
         data = {"at": asdict(Moment.after()), "seen": self.seen, "voices": states}
         try:
-            file_io.write(self.path, json.dumps(data))
+            file_io.write(self.path, json.dumps(with_keys(data)))
             self._written = content
         except OSError as error:
-            self._trouble.failed(f"What was told cannot be kept on disk: {error}")
+            self._trouble.failed(f"The notification history cannot be saved: {cause_of(error)}")
         else:
             self._trouble.over()
 

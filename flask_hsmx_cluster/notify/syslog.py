@@ -10,6 +10,7 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
+from ..errors import cause_of
 from ..sentence import Sentence
 from . import message
 from .config import Target, syslog_server
@@ -37,20 +38,20 @@ def send(target: Target, message: Message) -> str:
     try:
         if transport == "unix":
             _send_unix(host, lines)
-            return f"{host} has taken it."
+            return Sentence("%(host)s accepted the message.", host=host)
         kind = socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM
         with _connected(host, port, kind) as connection:
             for line in lines:
                 connection.sendall(line if transport == "udp" else b"%d %s" % (len(line), line))
             if transport == "tcp":
                 connection.shutdown(socket.SHUT_WR)
-                return f"{host} has taken it."
+                return Sentence("%(host)s accepted the message.", host=host)
             connection.settimeout(0.2)
             with suppress(TimeoutError):
                 connection.recv(1)  # only to detect an ICMP "port unreachable"
     except OSError as error:
         raise failure(error, host, port) from None
-    return "It was sent. Over UDP nobody says whether it has arrived: look at the receiver."
+    return Sentence("The message was sent. UDP does not confirm delivery, so check the receiver.")
 
 
 def written(notice: Notice, gateway: str) -> bytes:
@@ -102,7 +103,7 @@ def _send_unix(path: str, lines: list[bytes]) -> None:
         try:
             connection.connect(path)
         except (ConnectionRefusedError, PermissionError) as error:
-            raise DeliveryFailed(Sentence("%(path)s takes nothing: %(why)s.", path=path, why=error.strerror),
-                                 "Does a syslog daemon run?") from None
+            raise DeliveryFailed(Sentence("%(path)s accepts no messages: %(why)s.", path=path, why=cause_of(error)),
+                                 Sentence("Check that a syslog daemon is running.")) from None
         for line in lines:
             connection.sendall(line)

@@ -13,6 +13,7 @@ from ..settings import model
 from ..settings.fields import NamedEntries
 from ..settings.values import Json
 from ..translate import gettext as _
+from ..translate import ngettext
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean, number, trimmed
@@ -23,7 +24,7 @@ from . import config, rules
 TARGETS = NamedEntries(
     config.KEY, config.MAX_TARGETS,
     missing=lambda name: _("There is no notification target %(name)s.", name=name),
-    taken=lambda name: _("There is a target named %(name)s already.", name=name),
+    taken=lambda name: _("A target named %(name)s already exists.", name=name),
 )  # fmt: skip
 _text = trimmed(config.LONGEST + 1)
 
@@ -44,8 +45,8 @@ class TargetForm(EntryForm):
         for field in self:
             field.id = f"{self.kind}-{field.id}"  # the three forms are on one page
         self.least.choices = [
-            ("warning", _("Warnings and critical ones")), ("critical", _("Critical ones only")),
-            ("info", _("Everything, information too")),
+            ("warning", _("Warning and critical")), ("critical", _("Critical only")),
+            ("info", _("Info, warning and critical")),
         ]  # fmt: skip
 
     def row(self) -> Json:
@@ -64,8 +65,8 @@ class MailForm(TargetForm):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self.security.choices = [
-            ("starttls", _("STARTTLS, usually port 587")), ("tls", _("TLS from the start, usually port 465")),
-            ("none", _("None, usually port 25; without a password")),
+            ("starttls", _("STARTTLS, usually port 587")), ("tls", _("Implicit TLS, usually port 465")),
+            ("none", _("None, usually port 25 (no password)")),
         ]  # fmt: skip
 
 
@@ -131,25 +132,28 @@ def normalised(typed: Json) -> Json:
 def describe_state(row: Json, state: Json | None) -> tuple[str, str, str]:
     """Return sign, kind (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
     if not row["enabled"]:
-        return "–", "", _("Switched off.")
+        return "–", "", _("Disabled.")
     if state is None:
-        return "…", "", _("Not known here yet.")
+        return "…", "", _("Status not known yet.")
     if state["failures"]:
-        return "✕", "bad", _("Not reached %(n)s times in a row: %(why)s", n=state["failures"], why=state["error"])
+        return "✕", "bad", ngettext("Delivery failed %(n)s time: %(why)s",
+                                    "Delivery failed %(n)s times in a row: %(why)s", state["failures"],
+                                    why=state["error"])
     if state["error"]:
         return "!", "warn", _("Not everything was delivered: %(why)s", why=state["error"])
     if state["waiting"]:
-        return "…", "warn", _("%(n)s messages wait to be sent.", n=state["waiting"])
+        return "…", "warn", ngettext("%(n)s notification is queued.", "%(n)s notifications are queued.",
+                                     state["waiting"])
     if not state["speaks"]:
-        return "✓", "ok", _("The other gateway tells people: it is the active one.")
+        return "✓", "ok", _("The other gateway is active and sends the notifications.")
     if state["delivered_s"] is None:
-        return "✓", "ok", _("Nothing was sent since this gateway's agent was started.")
+        return "✓", "ok", _("Nothing has been sent since this gateway's agent started.")
     return "✓", "ok", _("Everything was delivered.")
 
 
 def describe_test(name: str, answer: Json) -> str:
     if answer["delivered"]:
-        return _("%(name)s, sent by %(gateway)s: delivered. %(answer)s", name=name, gateway=answer["gateway"],
+        return _("Test from %(gateway)s to %(name)s: delivered. %(answer)s", name=name, gateway=answer["gateway"],
                  answer=answer["answer"])  # fmt: skip
-    return _("%(name)s, sent by %(gateway)s: not delivered. %(answer)s", name=name, gateway=answer["gateway"],
+    return _("Test from %(gateway)s to %(name)s: not delivered. %(answer)s", name=name, gateway=answer["gateway"],
              answer=answer["answer"])  # fmt: skip

@@ -10,11 +10,12 @@ import ssl
 import time
 from typing import Any
 
+from ..errors import cause_of
 from ..http_tls import read_body
 from ..sentence import Sentence
 from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, connect_verified, excerpt, failure
-from .message import Message, body, subject
+from .message import Layout, Message
 
 #: Maximum number of response bytes to read.
 ANSWER_READ = 4096
@@ -39,21 +40,20 @@ def send(target: Target, message: Message) -> str:
         finally:
             connection.close()
     except http.client.HTTPException as error:
-        raise DeliveryFailed(Sentence("%(host)s does not speak HTTP as expected: %(error)s",
-                                      host=host, error=excerpt(repr(error))),
-                             "Is it the right port?") from None  # fmt: skip
+        raise DeliveryFailed(Sentence("%(host)s does not answer with valid HTTP: %(error)s",
+                                      host=host, error=excerpt(cause_of(error))),
+                             Sentence("Check the port.")) from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
     status = f"{answer.status} {excerpt(answer.reason)}"
     if 300 <= answer.status < 400:
-        raise DeliveryFailed(Sentence("%(host)s wants us to go elsewhere (%(status)s); redirects are not followed.",
+        raise DeliveryFailed(Sentence("%(host)s answered with a redirect (%(status)s). Redirects are not followed.",
                                       host=host, status=status),
-                             "Enter the final address.")  # fmt: skip
+                             Sentence("Enter the final address."))  # fmt: skip
+    reply = Sentence("%(host)s answered %(reply)s", host=host, reply=f"{status}: {text}" if text else status)
     if not 200 <= answer.status < 300:
-        raise DeliveryFailed(Sentence("%(host)s answered %(status)s%(value)s",
-                                      host=host, status=status, value=f": {text}" if text else ""),
-                             "See the receiver's log.")
-    return f"{host} answered {status}{f': {text}' if text else ''}"
+        raise DeliveryFailed(reply, Sentence("See the receiver's log."))
+    return reply
 
 
 def content(message: Message) -> dict[str, Any]:
@@ -64,8 +64,8 @@ def content(message: Message) -> dict[str, Any]:
         "gateway": message.gateway,
         "sent_at": message.at,
         "severity": message.severity,
-        "title": subject(message),
-        "text": body(message),
+        "title": Layout(message).subject(),
+        "text": Layout(message).body(),
         "dropped": message.dropped,
         "news": [
             {"id": notice.id, "state": notice.kind, "key": notice.key, "alarm": notice.ident, "gateway": notice.gateway,

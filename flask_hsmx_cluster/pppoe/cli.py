@@ -10,14 +10,16 @@ import click
 from ..cli.base import Function, call, cluster, command, print_json, say
 from ..settings.cli import list_entries, save_change, save_entry
 from ..settings.values import Json
-from ..translate import gettext as _
 from . import config
 from .web import CONNECTIONS, unknown_state
 
 
 @cluster.group("pppoe")
 def pppoe_group() -> None:
-    """PPPoE connections: they are dialled on the active gateway only."""
+    """Manage PPPoE connections.
+
+    They are dialled on the active gateway only.
+    """
 
 
 _pppoe_command = partial(command, group=pppoe_group)
@@ -26,32 +28,35 @@ _pppoe_command = partial(command, group=pppoe_group)
 def _options(function: Function) -> Function:
     """Add a connection's options. An omitted option keeps its value."""
     for names, kind, text in (
-        ("--mtu", int, f"Bytes; {config.MTU[1]} is usual."),
-        ("--ac concentrator", str, "Only this access concentrator may answer."),
-        ("--service", str, "Service name, if the provider wants one."),
+        ("--mtu", int, f"MTU in bytes; usually {config.MTU[1]}."),
+        ("--ac concentrator", str, "Accept only this access concentrator."),
+        ("--service", str, "Service name, if the provider requires one."),
         ("--user", str, "User name."),
-        ("--port", str, "Network port, alike on both gateways."),
+        ("--port", str, "Interface; it has the same name on both gateways."),
     ):
         function = click.option(*names.split(), type=kind, help=text)(function)
     function = click.option("--default-route/--no-default-route", default=None,
-                            help="Whether the internet is reached through it.")(function)
-    function = click.option("--on/--off", "enabled", default=None, help="Whether it is dialled.")(function)
-    return click.option("--password-stdin", is_flag=True, help="Read the password from the input.")(function)
+                            help="Use it as the default route.")(function)
+    function = click.option("--on/--off", "enabled", default=None, help="Enable or disable the connection.")(function)
+    return click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")(function)
 
 
 @_pppoe_command
 def _list(as_json: bool) -> None:
-    """List the connections, and how they are on this gateway."""
-    list_entries(CONNECTIONS, "connections", _line, _("There is none."), as_json)
+    """List the connections and their status."""
+    list_entries(CONNECTIONS, "connections", _line, "There are no PPPoE connections.", as_json)
 
 
 @_pppoe_command
 @click.argument("name")
 @_options
 def add(**options: Any) -> None:
-    """Add a connection. Its password is asked for, or read from the input."""
+    """Add a connection.
+
+    The password is prompted for, or read from standard input.
+    """
     if not options["password_stdin"]:
-        options["password"] = click.prompt(_("Password"), hide_input=True, err=True)
+        options["password"] = click.prompt("Password", hide_input=True, err=True)
     save_entry(CONNECTIONS, options, vars(config.Connection("", "", "", "")))
 
 
@@ -59,7 +64,10 @@ def add(**options: Any) -> None:
 @click.argument("name")
 @_options
 def change(**options: Any) -> None:
-    """Change a connection; what is not given stays. For another port or user name the password is needed again."""
+    """Change a connection.
+
+    Omitted options keep their values. A new interface or user name requires the password again.
+    """
     save_entry(CONNECTIONS, options)
 
 
@@ -73,14 +81,20 @@ def remove(name: str, as_json: bool) -> None:
 @_pppoe_command
 @click.argument("name")
 def connect(name: str, as_json: bool) -> None:
-    """Dial a connection now, whatever was decided before."""
+    """Dial a connection now.
+
+    This ends a manual disconnection or the wait for the next attempt.
+    """
     _set_connected(name, True, as_json)
 
 
 @_pppoe_command
 @click.argument("name")
 def disconnect(name: str, as_json: bool) -> None:
-    """Disconnect a connection until somebody connects it, or the role moves."""
+    """Disconnect a connection.
+
+    It stays disconnected until you connect it, or until the next failover.
+    """
     _set_connected(name, False, as_json)
 
 
@@ -88,7 +102,7 @@ def _set_connected(name: str, on: bool, as_json: bool) -> None:
     answer = call("pppoe", name=name, connect=on)
     if as_json:
         return print_json(answer)
-    return say(_("%(name)s is dialled now.", name=name) if on else _("%(name)s is disconnected.", name=name))
+    return say(f"{name} is being dialled." if on else f"{name} is disconnected.")
 
 
 def _line(row: Json, state: Json | None) -> str:

@@ -59,14 +59,14 @@ class Connection:
         except ValueError as error:
             raise ConfigError(f"A PPPoE connection is malformed: {error}.") from None
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}", found.name):
-            raise ConfigError("A PPPoE connection has no proper name.")
+            raise ConfigError("A PPPoE connection has an invalid name.")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", found.port):
-            raise ConfigError(f"{found.name}: the port is malformed.")
+            raise ConfigError(f"{found.name}: the interface name is invalid.")
         for key in ("user", "password", "service", "concentrator"):
             if len(getattr(found, key).encode()) > LONGEST:
-                raise ConfigError(f"{found.name}: the {key} has signs in it that cannot be printed, or is too long.")
+                raise ConfigError(f"{found.name}: the {key} is too long or contains unprintable characters.")
         if not MTU[0] <= found.mtu <= MTU[2]:
-            raise ConfigError(f"{found.name}: the MTU is no number from 576 to 1500.")
+            raise ConfigError(f"{found.name}: the MTU must be from 576 to 1500.")
         return found
 
 

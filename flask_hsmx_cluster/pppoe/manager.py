@@ -78,11 +78,12 @@ class PPPoEManager(Manager):
 
     def _here(self, name: str, connect: bool) -> dict[str, Any]:
         if self._cluster.role() != "active":
-            raise RequestRefused("Connections are dialled on the active gateway only.", "Do it there.")
+            raise RequestRefused(Sentence("Connections are dialled on the active gateway only."),
+                                 Sentence("Do this on the active gateway."))
         self._services.command("pppoe", name=name, connect=connect)
-        what = "connected" if connect else "disconnected"
-        self._cluster.store.record("pppoe_command", "info",
-                                   Sentence("An operator %(what)s PPPoE connection %(name)s.", what=what, name=name))
+        text = (Sentence("An operator connected PPPoE connection %(name)s.", name=name) if connect
+                else Sentence("An operator disconnected PPPoE connection %(name)s.", name=name))
+        self._cluster.store.record("pppoe_command", "info", text)
         return {"name": name, "connect": connect}
 
     def _note(self, row: dict[str, Any]) -> None:
@@ -92,7 +93,7 @@ class PPPoEManager(Manager):
                             name=row["name"], address=row["address"], interface=row["interface"])
             self._cluster.store.record("pppoe_up", "info", text)
         elif before == "up" and now != "up":
-            why = row["fault"] or Sentence("It %(text)s.", text=row["text"])
+            why = row["fault"] or Sentence("Status: %(text)s", text=row["text"])
             severity = "warning" if row["fault"] else "info"
             self._cluster.store.record("pppoe_down", severity,
                                        Sentence("PPPoE connection %(name)s has ended. %(why)s",
@@ -115,7 +116,7 @@ class PPPoEManager(Manager):
             or len(sessions) > config.MAX_CONNECTIONS
             or not all(map(_is_session, sessions))
         ):
-            raise RequestRefused("These are no sessions.")
+            raise RequestRefused(Sentence("The list of PPPoE sessions cannot be read."))
         self._cluster.peer_sessions = [{key: row[key] for key in _SESSION_KEYS} for row in sessions]
         return {}
 

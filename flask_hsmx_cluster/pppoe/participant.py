@@ -22,7 +22,7 @@ from ..alarms import Alarm
 from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..services.participant import Transition
 from .config import Connection
 from .pppd import Pppd, end_orphans, send_padt
@@ -74,7 +74,7 @@ class Dialler:
         try:
             self.pppd.start()
         except ConfigError as error:
-            self.pppd, self.fault = None, f"{error.message} {error.remedy}".strip()
+            self.pppd, self.fault = None, joined([error.message, error.remedy])
             self._wait(now, REDIAL_S)
 
     def release(self, now: float) -> None:
@@ -103,7 +103,8 @@ class Dialler:
                     self.pppd.kill()
                 return max(self._end_by, now + 0.05)
             if not self.up and now - self.since > MAX_DIAL_S:
-                self.pppd.told.fault = f"The provider did not finish within {MAX_DIAL_S:.0f} s."
+                self.pppd.told.fault = Sentence("The connection was not established within %(seconds)s s.",
+                                                seconds=f"{MAX_DIAL_S:.0f}")
                 self.release(now)
             return now + 60 if self.up else self.since + MAX_DIAL_S + 0.01
         progress = self.pppd.told
@@ -217,12 +218,14 @@ class PPPoE:
         with self._changed:
             line = self._lines.get(name)
             if line is None:
-                raise RequestRefused("There is no such PPPoE connection.", "Look at the list again.")
+                raise RequestRefused(Sentence("There is no such PPPoE connection."),
+                                     Sentence("Check the list of connections."))
             if not self._serving:
-                raise RequestRefused("Connections are dialled on the active gateway only.", "Do it there.")
+                raise RequestRefused(Sentence("Connections are dialled on the active gateway only."),
+                                     Sentence("Do this on the active gateway."))
             if not line.connection.enabled:
-                raise RequestRefused(Sentence("%(name)s is switched off in the settings.", name=name),
-                                     "Switch it on there.")
+                raise RequestRefused(Sentence("%(name)s is disabled in the settings.", name=name),
+                                     Sentence("Enable it first."))
             line.held = not connect
             line.due_at, line.attempts = 0.0, 0
             self._wake()
@@ -258,7 +261,7 @@ class PPPoE:
                 if self._wakeup in ready:
                     os.read(self._wakeup, 4096)
             except Exception:
-                log.exception("The PPPoE connections' thread stumbled")
+                log.exception("Unexpected error in the PPPoE thread")
                 threading.Event().wait(1)
 
     def _look(self, now: float) -> float:
@@ -343,30 +346,31 @@ class PPPoE:
         if not self._wants(line) or line.up or now < self._from or not (line.fault or now - line.since > TIMEOUT_S):
             return
         yield Alarm(f"pppoe_{line.connection.name}", "critical" if line.connection.default_route else "warning",
-                    Sentence("PPPoE connection %(name)s is down. %(fault)s",
-                             name=line.connection.name, fault=line.fault).strip(),
-                    "Correct user name and password." if line.refused
-                    else Sentence("Check the line at %(port)s and the modem. It is dialled again by itself.",
+                    joined([Sentence("PPPoE connection %(name)s is down.", name=line.connection.name), line.fault]),
+                    Sentence("Correct the user name and password.") if line.refused
+                    else Sentence("Check the line on %(port)s and the modem. The gateway redials automatically.",
                                   port=line.connection.port))
 
     def _state(self, line: Dialler, now: float) -> tuple[str, str]:
         if line.pppd is not None:
             if line.ending:
-                return "ending", "is being ended"
+                return "ending", Sentence("Disconnecting")
             if line.up:
-                return "up", f"up with {line.pppd.told.address}"
+                return "up", Sentence("Up with %(address)s", address=line.pppd.told.address)
             if line.pppd.told.stage == "discovery":
-                return "dialling", f"looks for an access concentrator on {line.connection.port}"
-            return "dialling", "negotiates with the provider"
+                return "dialling", Sentence("Looking for an access concentrator on %(port)s", port=line.connection.port)
+            return "dialling", Sentence("Negotiating with the provider")
         if not line.connection.enabled:
-            return "off", "is switched off"
+            return "off", Sentence("Disabled")
         if not self._serving:
-            return "down", "is down: this gateway is not the active one"
+            return "down", Sentence("Down: this gateway is not active")
         if line.held:
-            return "held", "was disconnected by an operator, until somebody connects it or the role moves"
+            return "held", Sentence("Disconnected by an operator until it is connected again or a failover occurs")
         if now < self._from:
-            return "waiting", f"waits {self._from - now:.1f} s until the other gateway's session must have ended"
+            return "waiting", Sentence("Waiting %(seconds)s s for the other gateway's session to end",
+                                       seconds=f"{self._from - now:.1f}")
         if line.fault:
-            return "error", f"{line.fault} The next attempt is in {max(0.0, line.due_at - now):.0f} s."
-        return "dialling", "is about to dial"
+            return "error", Sentence("%(fault)s The next attempt is in %(seconds)s s.", fault=line.fault,
+                                     seconds=f"{max(0.0, line.due_at - now):.0f}")
+        return "dialling", Sentence("About to dial")
 

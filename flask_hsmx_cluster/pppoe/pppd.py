@@ -17,7 +17,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..errors import ConfigError
+from ..errors import ConfigError, cause_of
+from ..sentence import Sentence
 from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
@@ -45,7 +46,7 @@ def quoted(text: str) -> str:
     :raises ConfigError: pppd could take it for more than one word.
     """
     if not text.isprintable():  # includes line breaks; checked again here, for every caller
-        raise ConfigError("A text for pppd has signs in it that cannot be printed.")
+        raise ConfigError(Sentence("A pppd option contains unprintable characters."))
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
@@ -120,10 +121,10 @@ class PppdLog:
         self.router = address
 
     def _on_refused(self) -> None:
-        self.fault, self.wrong_password = "The provider refused user name and password.", True
+        self.fault, self.wrong_password = _EXITS[19], True
 
     def _on_silence(self, port: str) -> None:
-        self.fault = f"No access concentrator answers on {port}."
+        self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
 
     def _on_unanswered(self) -> None:
         self.fault = _EXITS[15]
@@ -136,7 +137,7 @@ class PppdLog:
 
     def _on_error(self, why: str) -> None:
         words = "".join(sign for sign in why if sign.isprintable())[:80]
-        self.fault = f"The access concentrator refuses: {words}."
+        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=words)
 
 
 _LINES = tuple(
@@ -157,17 +158,18 @@ _LINES = tuple(
     )
 )
 _EXITS = {
-    1: "pppd ended with an error.",
-    2: f"pppd does not take its options. Is its version too old, or /etc/ppp/peers/{PEER_FILE} missing?",
-    3: "pppd may not run: it is not setuid root.",
-    4: "The kernel of this gateway has no PPP.",
-    0: "The provider's side has ended the session.",
-    5: "pppd was ended by somebody else.",
-    10: "The negotiation with the provider failed.",
-    15: "The provider's side has stopped answering.",
-    16: "The provider's side has ended the session.",
-    17: "The line is looped back.",
-    19: "The provider refused user name and password.",
+    1: Sentence("pppd exited with an error."),
+    2: Sentence("pppd rejected its options. It may be too old, or %(path)s may be missing.",
+                path=f"/etc/ppp/peers/{PEER_FILE}"),
+    3: Sentence("pppd cannot run: it is not setuid root."),
+    4: Sentence("This gateway's kernel has no PPP support."),
+    0: Sentence("The provider has ended the session."),
+    5: Sentence("pppd was stopped by another process."),
+    10: Sentence("The negotiation with the provider failed."),
+    15: Sentence("The provider has stopped answering."),
+    16: Sentence("The provider has ended the session."),
+    17: Sentence("The line is looped back."),
+    19: Sentence("The provider refused the user name or password."),
 }
 
 
@@ -198,7 +200,7 @@ class Pppd:
         argv = ["setpriv", "--pdeathsig", "TERM", self._program, *call, "file", str(self._file)]
         self.told.own_mac = _mac(self.connection.port)
         if not self.told.own_mac:  # pppd would take its name for an unknown option
-            raise ConfigError(f"This gateway has no port {self.connection.port}.")
+            raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
             self._file.unlink(missing_ok=True)
             handle = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
@@ -210,9 +212,8 @@ class Pppd:
             )
         except OSError as error:
             self._forget_file()
-            raise ConfigError(
-                f"pppd cannot be started: {error.strerror}.", "Install Debian's package ppp; see HSMX_CLUSTER_PPPD."
-            ) from None
+            raise ConfigError(Sentence("pppd cannot be started: %(why)s.", why=cause_of(error)),
+                              Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD.")) from None
         os.set_blocking(self.fileno(), False)
 
     def fileno(self) -> int:
@@ -238,7 +239,7 @@ class Pppd:
                         self._forget_file()
                     self.told.take(line.decode(errors="replace").strip(), self.connection.port)
             else:
-                self.told.fault = "pppd fills its log without end."
+                self.told.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
         except BlockingIOError:
             pass
@@ -252,7 +253,8 @@ class Pppd:
         self.code = code
         self._tell_provider()
         if not self.told.fault and not self._asked_to_end:
-            self.told.fault = _EXITS.get(code, "pppd was killed." if code < 0 else f"pppd ended with status {code}.")
+            exited = Sentence("pppd exited with status %(code)s.", code=code)
+            self.told.fault = _EXITS.get(code, Sentence("pppd was killed.") if code < 0 else exited)
         self.told.wrong_password |= code == 19
         return False
 

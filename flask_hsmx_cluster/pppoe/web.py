@@ -21,7 +21,7 @@ from . import config
 CONNECTIONS = NamedEntries(
     config.KEY, config.MAX_CONNECTIONS,
     missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
-    taken=lambda name: _("There is a connection named %(name)s already.", name=name),
+    taken=lambda name: _("A connection named %(name)s already exists.", name=name),
 )  # fmt: skip
 _text = trimmed(config.LONGEST + 1)
 
@@ -30,7 +30,7 @@ _text = trimmed(config.LONGEST + 1)
 def _printable(text: str) -> None:
     """Check a text for pppd. The message does not repeat it: it may be a password."""
     if len(text.encode()) > config.LONGEST or not text.isprintable():
-        raise ValueError(_("At most %(n)s bytes, of signs that can be printed.", n=config.LONGEST))
+        raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.LONGEST))
 
 
 class PPPoEForm(EntryForm):
@@ -56,7 +56,7 @@ class PPPoEPage(EntryPage):
         return {
             "status": status, "form": form, "opened": sent is not None,
             "connections": CONNECTIONS.rows(self.settings), "standing": CONNECTIONS.by_name(status),
-            "edits": {"sign": _sign, "capital": lambda text: text[:1].upper() + text[1:], "unknown": unknown_state},
+            "edits": {"sign": _sign, "unknown": unknown_state},
         }
 
     def edit_context(self, form: EntryForm, name: str) -> Json:
@@ -81,13 +81,13 @@ def command_pppoe(name: str, wish: str) -> Answer:
     """Connect or disconnect."""
     demand(RevisionForm())
     call("pppoe", name=name, connect=wish == "connect")
-    flash(_("%(name)s is dialled now.", name=name) if wish == "connect"
-          else _("%(name)s is disconnected until the role moves.", name=name), FLASH)
+    flash(_("%(name)s is being dialled.", name=name) if wish == "connect"
+          else _("%(name)s is disconnected until you connect it or a failover occurs.", name=name), FLASH)
     return PPPoEPage.to_list()
 
 
 def unknown_state() -> str:
-    return _("is not known here yet")
+    return _("Status not known yet")
 
 
 def _sign(state: str) -> tuple[str, str]:

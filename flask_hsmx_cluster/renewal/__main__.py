@@ -12,7 +12,8 @@ import sys
 from typing import Any
 
 from .. import logs
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
+from ..sentence import with_keys
 from .probe import look
 
 #: Address space limit against oversized replies, bytes.
@@ -28,14 +29,14 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
     except ClusterError as error:
         return {"problem": error.message}
     except Exception as error:
-        return {"problem": f"looking failed ({type(error).__name__})"}
+        return {"problem": cause_of(error)}
 
 
 def main() -> None:
     logs.set_up()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
     signal.alarm(ALL_S)
-    print(json.dumps(answer(json.load(sys.stdin))))
+    print(json.dumps(with_keys(answer(json.load(sys.stdin)))))
 
 
 if __name__ == "__main__":

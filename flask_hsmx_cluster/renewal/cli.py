@@ -8,39 +8,41 @@ import click
 
 from ..cli.base import call, cluster, command, print_json, say
 from ..settings.values import Json
-from ..translate import gettext as _
 from . import text as words
 
 
 @cluster.group("renewal")
 def renewal() -> None:
-    """Certificates and upgrades, one gateway after the other: the passive one goes first."""
+    """Renew certificates and upgrade gateways.
+
+    The gateways take turns, and the passive gateway goes first.
+    """
 
 
 _renewal_command = partial(command, group=renewal)
 
 
 @_renewal_command
-@click.option("--look", is_flag=True, help="Have both gateways look at their certificates first.")
+@click.option("--look", is_flag=True, help="Check both gateways' certificates first.")
 def _status(look: bool, as_json: bool) -> None:
-    """Show both gateways side by side, and what to do next."""
+    """Show both gateways and the next step."""
     _print(call("renewal_look" if look else "renewal"), as_json)
 
 
 @_renewal_command
 @click.argument("kind", type=click.Choice(words.KINDS), default="certificate")
 def _begin(kind: str, as_json: bool) -> None:
-    """Begin the renewal of the certificates, or an upgrade."""
+    """Start a certificate renewal or an upgrade."""
     _print(call("renewal_begin", kind=kind), as_json)
 
 
 @_renewal_command
 def _end(as_json: bool) -> None:
-    """End the renewal that is under way, finished or not."""
+    """End the current renewal, finished or not."""
     answer = call("renewal_end")
     if as_json:
         return print_json(answer)
-    return say(_("The renewal is ended. Nothing else was changed."))
+    return say("The renewal has ended. Nothing else was changed.")
 
 
 def _print(report: Json, as_json: bool) -> None:

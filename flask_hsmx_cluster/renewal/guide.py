@@ -251,8 +251,8 @@ def checks(
     :param now: s since 1970.
     """
     if target is None:
-        yield Finding("renewal_unknown", "Nothing is known of the other gateway at present.",
-                      "See whether it runs and can be reached.")  # fmt: skip
+        yield Finding("renewal_unknown", Sentence("The other gateway's status is unknown."),
+                      Sentence("Check that it is running and reachable."))  # fmt: skip
     elif kind == "certificate":
         yield from _check_certificate(target, before, now)
     else:
@@ -263,43 +263,51 @@ def _check_certificate(target: GatewayFacts, before: Sequence[Before], now: floa
     name, seen = target.name, target.certificate
     if not target.https:
         yield Finding("renewal_unstated",
-                      Sentence("Which certificate %(name)s shows is not known: its HTTPS port is not stated.",
+                      Sentence("The certificate of %(name)s is unknown: its HTTPS port is not configured.",
                                name=name),
                       Sentence("Set HSMX_CLUSTER_HTTPS on %(name)s.", name=name))  # fmt: skip
     elif seen is None:
         yield Finding("renewal_unseen",
-                      Sentence("%(name)s shows no certificate: %(problem)s.",
-                               name=name, problem=target.problem or "not looked at yet"),
-                      Sentence("See whether the web server of %(name)s runs, and whether certificate and key belong "
-                               "together.", name=name))  # fmt: skip
+                      Sentence("%(name)s serves no certificate: %(problem)s.", name=name,
+                               problem=target.problem or Sentence("not checked yet")),
+                      Sentence("Check that the web server on %(name)s is running, and that the certificate matches "
+                               "its key.", name=name))  # fmt: skip
     elif (validity := seen.validity(now)) != "valid":
-        word = "has expired" if validity == "expired" else "is not valid yet"
-        yield Finding("renewal_invalid",
-                      Sentence("The certificate that %(name)s shows %(word)s.", name=name, word=word),
-                      Sentence("Install a valid one on %(name)s and reboot it; see whether its clock is right.",
+        text = (Sentence("The certificate of %(name)s has expired.", name=name) if validity == "expired"
+                else Sentence("The certificate of %(name)s is not valid yet.", name=name))
+        yield Finding("renewal_invalid", text,
+                      Sentence("Install a valid certificate on %(name)s and reboot it. Also check its clock.",
                                name=name))  # fmt: skip
     else:
         former = next((gateway.names for gateway in before if gateway.node_id == target.node_id), ())
         if lost := [host for host in former if host not in seen.names]:
             names = ", ".join(lost)
             yield Finding("renewal_names",
-                          Sentence("The certificate that %(name)s shows now is not for %(names)s any more.",
-                                   name=name, names=names),
-                          "Was that meant? Else ask for one with the former names.", blocking=False)  # fmt: skip
+                          Sentence("The certificate of %(name)s no longer covers %(names)s.", name=name, names=names),
+                          Sentence("If that is not intended, request a certificate with the previous names."),
+                          blocking=False)  # fmt: skip
         if seen.severity(now) is not None:
             yield Finding("renewal_soon",
-                          Sentence("The certificate that %(name)s shows ends in %(days)s days.",
-                                   name=name, days=seen.days_left(now)),
-                          "Is it the new one?", blocking=False)  # fmt: skip
+                          expires(name, seen.days_left(now)),
+                          Sentence("Check that the new certificate is installed."), blocking=False)  # fmt: skip
+
+
+def expires(name: str, days: int) -> str:
+    """Return when a gateway's certificate expires."""
+    if days == 0:
+        return Sentence("The certificate of %(name)s expires within 24 hours.", name=name)
+    if days == 1:
+        return Sentence("The certificate of %(name)s expires in 1 day.", name=name)
+    return Sentence("The certificate of %(name)s expires in %(days)s days.", name=name, days=days)
 
 
 def _check_versions(target: GatewayFacts, other: GatewayFacts) -> Iterator[Finding]:
     common = min(target.protocol, other.protocol)
     if common < max(target.protocol_least, other.protocol_least):
         yield Finding("renewal_protocol",
-                      Sentence("The two do not understand each other: %(name)s speaks protocol %(protocol_least)s to "
-                               "%(protocol)s, %(other)s %(other_protocol_least)s to %(other_protocol)s.",
-                               name=target.name, protocol_least=target.protocol_least, protocol=target.protocol,
-                               other=other.name, other_protocol_least=other.protocol_least,
+                      Sentence("The gateways' versions are incompatible: %(name)s supports protocol "
+                               "%(protocol_least)s to %(protocol)s, %(other)s %(other_protocol_least)s to "
+                               "%(other_protocol)s.", name=target.name, protocol_least=target.protocol_least,
+                               protocol=target.protocol, other=other.name, other_protocol_least=other.protocol_least,
                                other_protocol=other.protocol),
-                      "Install a version in between first.")  # fmt: skip
+                      Sentence("Install an intermediate version first."))  # fmt: skip

@@ -21,7 +21,7 @@ from ..errors import ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import MIN_PROTOCOL
-from ..sentence import Sentence
+from ..sentence import Sentence, restored, with_keys
 from ..settings.values import Json
 from ..version import PROTOCOL, __version__
 from . import guide as guides
@@ -29,13 +29,14 @@ from .certificate import Certificate
 from .guide import Before, GatewayFacts, Guide, GuideProgress, Kind, progress
 
 TITLES: dict[Kind, str] = {
-    "certificate": "The renewal of the certificates",
-    "firmware": "The firmware upgrade",
-    "extension": "The upgrade of the cluster software",
+    "certificate": Sentence("Certificate renewal"),
+    "firmware": Sentence("Firmware upgrade"),
+    "extension": Sentence("Cluster software upgrade"),
 }
 #: Key prefixes of replication alarms about tables. They are shown during an upgrade.
 _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "table_", "column_")
-_REMEDY = "Renew it, the passive gateway's first: the page Certificates and upgrades guides through it."
+_REMEDY = Sentence("Renew it on the passive gateway first. The page Certificates and upgrades guides you through the "
+                   "steps.")
 JOB = "certificates"
 #: The job's period: while a renewal is under way, while something is not seen, and else, s.
 UNDER_WAY_INTERVAL_S, UNSEEN_INTERVAL_S, INTERVAL_S = 5.0, 15.0, 3600.0
@@ -68,23 +69,19 @@ def alarms(own: GatewayFacts, peer: GatewayFacts | None, unseen: str, now: float
     for key, facts in (("certificate", own), ("peer_certificate", peer)):
         seen = facts.certificate if facts else None
         if facts is not None and seen is not None and (severity := seen.severity(now)) is not None:
-            yield Alarm(key, severity,
-                        Sentence("The certificate of %(name)s %(seen)s", name=facts.name, seen=_ends(seen, now)),
-                        _REMEDY)
+            yield Alarm(key, severity, _expiry(facts.name, seen, now), _REMEDY)
     if unseen:
         yield Alarm("certificate_unseen", "warning",
-                    Sentence("%(name)s shows no certificate: %(unseen)s.", name=own.name, unseen=unseen),
-                    "See whether its web server runs, and whether HSMX_CLUSTER_HTTPS names its port.")  # fmt: skip
+                    Sentence("%(name)s serves no certificate: %(problem)s.", name=own.name, problem=unseen),
+                    Sentence("Check that its web server is running, and that HSMX_CLUSTER_HTTPS has the right port."))
 
 
-def _ends(seen: Certificate, now: float) -> str:
+def _expiry(name: str, seen: Certificate, now: float) -> str:
     if seen.validity(now) == "not_yet":
-        return "is not valid yet: see whether the clock of the gateway is right."
+        return Sentence("The certificate of %(name)s is not valid yet. Check the gateway's clock.", name=name)
     if seen.validity(now) == "expired":
-        return "has expired: browsers warn of it."
-    days = seen.days_left(now)
-    return "expires today." if days == 0 else Sentence("expires in %(days)s day%(value)s.",
-                                                       days=days, value="s" if days != 1 else "")
+        return Sentence("The certificate of %(name)s has expired. Browsers show a warning.", name=name)
+    return guides.expires(name, seen.days_left(now))
 
 
 def status(
@@ -202,7 +199,7 @@ class RenewalManager(Manager):
 
     def _words(self) -> str:
         if not self._cluster.config.https:
-            return "no HTTPS port is stated"
+            return "no HTTPS port is configured"
         return f"sees {self._certificate.fingerprint[:16]}" if self._certificate else self._problem
 
     # -- probing ------------------------------------------------------------------------------------------------
@@ -221,9 +218,8 @@ class RenewalManager(Manager):
                 self._unseen_since = boot_time_s()
             self._certificate, self._problem, self._looked_at = seen, problem, boot_time_s()
         if seen is not None and before is not None and seen.fingerprint != before.fingerprint:
-            self._cluster.store.record(
-                "certificate", "info", "This gateway shows another certificate.", [before.fingerprint, seen.fingerprint]
-            )
+            self._cluster.store.record("certificate", "info", Sentence("This gateway serves a new certificate."),
+                                       [before.fingerprint, seen.fingerprint])
 
     def own(self) -> GatewayFacts:
         """Return this gateway's present facts."""
@@ -247,14 +243,12 @@ class RenewalManager(Manager):
         :param looks: the peer probes its port first.
         """
         guide = self._guide()
-        reply = self._rpc.ask(
-            "renewal", ASK_LOOK_TIMEOUT_S if looks else ASK_TIMEOUT_S, look=looks, facts=self.own().as_dict(),
-            guide=guide and guide.as_dict(),
-        )  # fmt: skip
+        report = with_keys({"look": looks, "facts": self.own().as_dict(), "guide": guide and guide.as_dict()})
+        reply = self._rpc.ask("renewal", ASK_LOOK_TIMEOUT_S if looks else ASK_TIMEOUT_S, **report)
         return self._take(reply)
 
     def _on_renewal(self, _sender: str, arguments: Json) -> Json:
-        self._take(arguments)
+        self._take(restored(arguments, arguments.get("sentences")))
         if arguments.get("look") is True:
             self._look()
         guide = self._guide()
@@ -266,10 +260,10 @@ class RenewalManager(Manager):
             facts = GatewayFacts.from_dict(report["facts"])
             guide = None if report["guide"] is None else Guide.from_dict(report["guide"])
         except (KeyError, ValueError):
-            raise RequestRefused("What the other gateway tells of its certificate and version cannot be read.",
-                                 "Are both gateways up to date?") from None  # fmt: skip
+            raise RequestRefused(Sentence("The other gateway's report on its certificate and version cannot be read."),
+                                 Sentence("Install the same version on both gateways.")) from None  # fmt: skip
         if facts.node_id != self._peer():
-            raise RequestRefused("Another gateway than the one of the settings tells its certificate.")
+            raise RequestRefused(Sentence("A gateway that is not in this cluster reported its certificate."))
         self._peer_report = facts, boot_time_s()
         if guide is not None:
             with self._guiding:
@@ -292,10 +286,12 @@ class RenewalManager(Manager):
 
     def _keep(self, guide: Guide) -> None:
         self._cluster.store.set_guide(guide)
-        kind, text = ("renewal_ended", "ended") if guide.ended_at else ("renewal_begun", "begun")
-        self._cluster.store.record(kind, "info",
-                                   Sentence("%(titles)s: %(text)s on %(by)s.",
-                                            titles=TITLES[guide.kind], text=text, by=guide.by))
+        title = TITLES[guide.kind]
+        if guide.ended_at:
+            kind, text = "renewal_ended", Sentence("%(title)s ended (started on %(by)s).", title=title, by=guide.by)
+        else:
+            kind, text = "renewal_begun", Sentence("%(title)s started on %(by)s.", title=title, by=guide.by)
+        self._cluster.store.record(kind, "info", text)
         self._soon(JOB)
 
     # -- verbs ------------------------------------------------------------------------------------------------
@@ -315,20 +311,22 @@ class RenewalManager(Manager):
         self._cluster.require_heads()
         with self._guiding:
             if self.under_way() is not None:
-                raise RequestRefused("A renewal is under way already.", "Go on with it, or end it first.")
+                raise RequestRefused(Sentence("A renewal is already in progress."),
+                                     Sentence("Continue it, or end it first."))
         self._look()
         theirs, own = self._ask(looks=True), self.own()
         if kind == "certificate" and (unstated := [gateway.name for gateway in (own, theirs) if not gateway.https]):
-            raise RequestRefused(Sentence("Which certificate %(unstated)s shows is not known: the HTTPS port is not "
-                                          "stated there.", unstated=" and ".join(unstated)),
-                                 "Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents.")
+            raise RequestRefused(Sentence("The HTTPS port is not configured on %(gateways)s, so the certificate is "
+                                          "unknown.", gateways=", ".join(unstated)),
+                                 Sentence("Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents."))
         active = self._active()
         if active is None:
-            raise RequestRefused("No gateway is active at present.", "See the page Network / Cluster settings.")
+            raise RequestRefused(Sentence("No gateway is active."), Sentence("See the cluster's status page."))
         first, second = (theirs, own) if active == own.node_id else (own, theirs)
         with self._guiding:
             if self.under_way() is not None:
-                raise RequestRefused("A renewal was begun on the other gateway at this moment.", "Go on with that one.")
+                raise RequestRefused(Sentence("A renewal has just been started on the other gateway."),
+                                     Sentence("Continue that renewal."))
             former = self._guide()
             number = former.number + 1 if former else 1
             began_at = datetime.now(UTC).isoformat(timespec="seconds")
@@ -340,7 +338,7 @@ class RenewalManager(Manager):
         with self._guiding:
             guide = self.under_way()
             if guide is None:
-                raise RequestRefused("No renewal is under way.")
+                raise RequestRefused(Sentence("No renewal is in progress."))
             self._keep(guide.ended(datetime.now(UTC).isoformat(timespec="seconds")))
         return self._agreed()
 
@@ -371,9 +369,10 @@ class RenewalManager(Manager):
             target = None
         refused = next((finding for finding in self._checks(guide, target, self.own()) if finding.blocking), None)
         if refused is not None:
-            raise RequestRefused(Sentence("%(titles)s is under way: %(text)s Nothing was changed.",
-                                          titles=TITLES[guide.kind], text=refused.text),
-                                 Sentence("%(remedy)s Or end the renewal on its page.", remedy=refused.remedy))
+            raise RequestRefused(Sentence("%(title)s in progress: %(text)s Nothing was changed.",
+                                          title=TITLES[guide.kind], text=refused.text),
+                                 Sentence("%(remedy)s Or end the renewal on the page Certificates and upgrades.",
+                                          remedy=refused.remedy))
 
     def _checks(self, guide: Guide, target: GatewayFacts | None, other: GatewayFacts) -> list[Finding]:
         found = list(guides.checks(guide.kind, target, other, guide.before, time.time()))

@@ -12,7 +12,7 @@ import ssl
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID, NameOID
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..http_tls import handshake_failure
 from ..sentence import Sentence
 from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
@@ -55,10 +55,10 @@ def look(host: str, port: int) -> Certificate:
     except ssl.SSLError as error:
         raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))) from None
     except OSError as error:
-        raise NotSeen(Sentence("%(where)s cannot be reached (%(why)s)",
-                               where=where, why=error.strerror or type(error).__name__)) from None
+        raise NotSeen(Sentence("%(where)s is not reachable: %(why)s",
+                               where=where, why=cause_of(error))) from None
     if not content:
-        raise NotSeen(Sentence("%(where)s shows no certificate", where=where))
+        raise NotSeen(Sentence("%(where)s sends no certificate", where=where))
     return parse(content)
 
 
@@ -70,8 +70,8 @@ def parse(content: bytes) -> Certificate:
             hashlib.sha256(content).hexdigest(), _names(found), _clean(found.issuer.rfc4514_string()),
             int(found.not_valid_before_utc.timestamp()), int(found.not_valid_after_utc.timestamp()),
         )  # fmt: skip
-    except _UNREADABLE as error:
-        raise NotSeen(Sentence("the certificate cannot be read (%(name)s)", name=type(error).__name__)) from None
+    except _UNREADABLE:
+        raise NotSeen(Sentence("the certificate cannot be read")) from None
 
 
 def _names(found: x509.Certificate) -> tuple[str, ...]:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Any
 
 from ..services.text import SIGNS, Kind
 from ..settings.values import Json
 from ..text import status as words
+from ..translate import format_time, ngettext
 from ..translate import gettext as _
 from ..verbs import RENEWAL_KIND
 
@@ -76,9 +76,10 @@ def title(kind: str) -> str:
 def purpose(kind: str) -> str:
     """Return the explanation of a kind of renewal."""
     return {
-        "certificate": _("Each gateway has an SSL certificate of its own. Nothing sends it to the other one."),
-        "firmware": _("Each gateway is upgraded by itself, and rebooted."),
-        "extension": _("The same for this cluster software alone, where the firmware lets it be upgraded by itself."),
+        "certificate": _("Each gateway has its own SSL certificate. Certificates are never copied to the other "
+                         "gateway."),
+        "firmware": _("Each gateway is upgraded and rebooted separately."),
+        "extension": _("Upgrades only the cluster software, if the firmware allows that."),
     }[kind]
 
 
@@ -87,20 +88,20 @@ def headline(renewal: Json) -> tuple[Kind, str]:
     names = [gateway["name"] for gateway in renewal["gateways"]]
     if renewal["finished"]:
         return "ok", {
-            "certificate": _("Done: both gateways show their new certificates."),
+            "certificate": _("Done: both gateways serve their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
             "extension": _("Done: both gateways run the new cluster software."),
         }[renewal["kind"]]
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
-        return "info", _("It begins with %(name)s, which is passive.", name=renewal["first"])
+        return "info", _("Start with %(name)s, the passive gateway.", name=renewal["first"])
     left = next((name for name in names if name not in done), "")
-    return "info", _("%(done)s is done, %(left)s is left. You may go on another day.", done=done[0], left=left)
+    return "info", _("%(done)s is done, %(left)s is next. You can continue on another day.", done=done[0], left=left)
 
 
 def begun(renewal: Json) -> str:
     """Return when and where the renewal began."""
-    return _("Begun on %(name)s at %(time)s UTC.", name=renewal["by"], time=_time(renewal["began_at"]))
+    return _("Started on %(name)s: %(time)s.", name=renewal["by"], time=format_time(renewal["began_at"]))
 
 
 def steps(renewal: Json) -> list[StepWords]:
@@ -118,36 +119,37 @@ def _step(renewal: Json, step: Json) -> StepWords:
 def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
     """Return title and text of a step."""
     if key == "reboot":
-        return _("Reboot %(name)s", name=name), _(
-            "%(other)s serves the guests meanwhile. If it fails while %(name)s restarts, guests are offline: "
-            "do it at a quiet hour.", other=other, name=name)  # fmt: skip
+        return _("Reboot %(name)s", name=name), _("%(other)s serves the guests meanwhile. If it fails while %(name)s "
+                                                  "reboots, guests are offline, so choose a quiet time.", other=other,
+                                                  name=name)  # fmt: skip
     if key == "failover":
-        return _("Make %(name)s active", name=name), _(
-            "%(other)s hands the virtual IPs over and becomes the passive one. Guests notice a pause of a few "
-            "milliseconds, if anything.", other=other)  # fmt: skip
+        return _("Fail over to %(name)s", name=name), _("%(name)s takes over the virtual IPs, and %(other)s becomes "
+                                                        "passive. Guests notice at most a brief pause.", name=name,
+                                                        other=other)  # fmt: skip
     install = {
         "certificate": (
             _("Install the new certificate on %(name)s", name=name),
-            _("On the certificate page of %(name)s. %(other)s has another page, and its turn comes later.",
+            _("Use the certificate page of %(name)s. %(other)s has its own page and is renewed later.",
               name=name, other=other),
         ),
         "firmware": (
             _("Install the new firmware on %(name)s", name=name),
-            _("On %(name)s alone. If it brings a change of the database, make that on both gateways as its notes say, "
-              "on %(name)s first.", name=name),
+            _("Install it on %(name)s only. If it changes the database, migrate both gateways as its release notes "
+              "describe, %(name)s first.", name=name),
         ),
         "extension": (
             _("Install the new cluster software on %(name)s", name=name),
-            _("On %(name)s alone; then restart its agent and its web app.", name=name),
+            _("Install it on %(name)s only, then restart its agent and web app.", name=name),
         ),
     }  # fmt: skip
     seen = {
         "certificate": (
-            _("%(name)s shows the new certificate", name=name),
-            _("It is read from the HTTPS port of %(name)s, every few seconds. Wait until this is ticked.", name=name),
+            _("%(name)s serves the new certificate", name=name),
+            _("The certificate is read from the HTTPS port of %(name)s every few seconds. Wait until this step is "
+              "marked as done.", name=name),
         ),
-        "firmware": (_("%(name)s runs the new firmware", name=name), _("Wait until this is ticked.")),
-        "extension": (_("%(name)s runs the new version", name=name), _("Wait until this is ticked.")),
+        "firmware": (_("%(name)s runs the new firmware", name=name), _("Wait until this step is marked as done.")),
+        "extension": (_("%(name)s runs the new version", name=name), _("Wait until this step is marked as done.")),
     }
     return (install if key == "install" else seen)[kind]
 
@@ -156,19 +158,18 @@ def _note(renewal: Json, step: Json) -> str:
     name, note = step["name"], step["note"]
     if note == "same":
         if renewal["kind"] == "certificate":
-            return _("%(name)s was restarted, but shows the certificate that it had at the start. Install the new one, "
-                     "then reboot.", name=name)  # fmt: skip
-        return _("%(name)s was restarted, but runs the version that it had at the start. Install the new one, then "
-                 "reboot.", name=name)  # fmt: skip
+            return _("%(name)s was rebooted but still serves the old certificate. Install the new one, then reboot.",
+                     name=name)  # fmt: skip
+        return _("%(name)s was rebooted but still runs the old version. Install the new one, then reboot.", name=name)
     if note == "unseen":
         why = next((facts.get("problem", "") for facts in renewal["gateways"] if facts["node"] == step["node"]), "")
-        return _("%(name)s shows no certificate: %(why)s. Look at its web server; do certificate and key belong "
-                 "together?", name=name, why=why)  # fmt: skip
+        return _("%(name)s serves no certificate: %(why)s. Check its web server, and that the certificate matches its "
+                 "key.", name=name, why=why)  # fmt: skip
     return {
         "": "",
-        "expired": _("%(name)s shows a certificate that has expired. Install a valid one, then reboot.", name=name),
-        "not_yet": _("%(name)s shows a certificate that is not valid yet. See whether its clock is right, or install "
-                     "another one, then reboot.", name=name),
+        "expired": _("%(name)s serves an expired certificate. Install a valid one, then reboot.", name=name),
+        "not_yet": _("%(name)s serves a certificate that is not valid yet. Check its clock, or install another "
+                     "certificate and reboot.", name=name),
     }[note]  # fmt: skip
 
 
@@ -177,7 +178,7 @@ def lines(renewal: Json) -> Iterator[TableRow]:
     both, begun = renewal["gateways"], renewal["kind"] is not None
 
     def row(label: str, cell: Any) -> TableRow:
-        return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("not known")) for gateway in both))
+        return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in both))
 
     def certificate_row(label: str, key: str, show: Callable[[Any], str], code: bool = False) -> TableRow:
         return row(label, lambda gateway: (
@@ -186,12 +187,12 @@ def lines(renewal: Json) -> Iterator[TableRow]:
     yield row(_("Role"), lambda gateway: Cell(words.role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
     if renewal["kind"] in (None, "certificate"):
         yield row(_("Certificate"), _validity)
-        yield certificate_row(_("Valid until"), "not_after", _day)
-        yield certificate_row(_("For"), "names", ", ".join)
+        yield certificate_row(_("Valid until"), "not_after", format_time)
+        yield certificate_row(_("Host names"), "names", ", ".join)
         yield certificate_row(_("Issued by"), "issuer", str)
         yield certificate_row(_("Fingerprint (SHA-256)"), "fingerprint", grouped, code=True)
         if begun:
-            yield TableRow(_("Fingerprint at the start"), tuple(
+            yield TableRow(_("Previous fingerprint"), tuple(
                 Cell(grouped(gateway["before"]["fingerprint"]) or "–", code=bool(gateway["before"]["fingerprint"]))
                 for gateway in both))  # fmt: skip
     if renewal["kind"] != "certificate":
@@ -204,20 +205,20 @@ def _version(gateway: Json, key: str) -> Cell:
     before = gateway["before"][key] if gateway["before"] else gateway[key]
     if before == gateway[key]:
         return Cell(gateway[key])
-    return Cell(_("%(now)s (at the start %(before)s)", now=gateway[key], before=before), "ok")
+    return Cell(_("%(now)s (previously %(before)s)", now=gateway[key], before=before), "ok")
 
 
 def _validity(gateway: Json) -> Cell:
     seen = gateway["certificate"]
     if not gateway["https"]:
-        return Cell(_("not looked at: HSMX_CLUSTER_HTTPS is not set on this gateway"), "warn")
+        return Cell(_("not checked: HSMX_CLUSTER_HTTPS is not set on this gateway"), "warn")
     if seen is None:
-        return Cell(gateway["problem"] or _("not looked at yet"), "warn" if gateway["problem"] else "info")
+        return Cell(_(gateway["problem"]) or _("not checked yet"), "warn" if gateway["problem"] else "info")
     if seen["validity"] == "expired":
-        return Cell(_("has expired"), "bad")
+        return Cell(_("expired"), "bad")
     if seen["validity"] == "not_yet":
         return Cell(_("not valid yet"), "bad")
-    left = _("%(n)s days left", n=seen["days_left"])
+    left = ngettext("%(n)s day left", "%(n)s days left", seen["days_left"])
     return Cell(left, {"critical": "bad", "warning": "warn", None: "ok"}[seen["severity"]])  # type: ignore[arg-type]
 
 
@@ -231,8 +232,8 @@ def protocols(renewal: Json) -> str:
     known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
     if renewal["kind"] == "certificate" or len(set(known)) < 2:
         return ""
-    return _("The two speak protocol %(n)s meanwhile; what is new in %(m)s waits until both have it.",
-             n=min(known), m=max(known))  # fmt: skip
+    return _("The gateways use protocol %(n)s for now. The features of protocol %(m)s are available once both are "
+             "upgraded.", n=min(known), m=max(known))  # fmt: skip
 
 
 def summary(renewal: Json) -> str:
@@ -242,13 +243,3 @@ def summary(renewal: Json) -> str:
     now = next((step.title for step in steps(renewal) if step.state == "now"), headline(renewal)[1])
     return f"{title(renewal['kind'])}: {now}"
 
-
-def _day(seconds: int) -> str:
-    try:
-        return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
-    except (OverflowError, ValueError, OSError):
-        return "–"
-
-
-def _time(iso: str) -> str:
-    return iso.replace("T", " ")[:16]

@@ -51,7 +51,7 @@ def renewal_look() -> Answer:
     """Make both gateways probe their certificates now."""
     demand(forms.ActionForm())
     call("renewal_look")
-    flash(_("Both gateways have looked at their certificates just now."), FLASH)
+    flash(_("Both certificates have been checked."), FLASH)
     return redirect(url_for(".renewal"), 303)
 
 
@@ -68,7 +68,7 @@ def renewal_end() -> Answer:
     """End the renewal that is under way."""
     demand(forms.ActionForm())
     call("renewal_end")
-    flash(_("The renewal is ended. Nothing else was changed."), FLASH)
+    flash(_("The renewal has ended. Nothing else was changed."), FLASH)
     return redirect(url_for(".renewal"), 303)
 
 

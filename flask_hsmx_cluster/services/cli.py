@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from ..cli.base import call, command, print_json, say
-from ..translate import gettext as _
 from . import text as services_words
 
 
 @command
 def services(as_json: bool) -> None:
-    """Say which services run on this gateway, and how its hooks went."""
+    """Show services, hooks and checks."""
     found = call("status")
     if as_json:
         return print_json(found["services"] or {})
     if found["cluster"] is None:
-        return say(_("This gateway is not in a cluster."))
+        return say("This gateway is not in a cluster.")
     summary = services_words.describe(found)
     if summary is None:
-        return say(_("Nothing follows the role of this gateway: its firmware states no services and no hooks."))
+        return say("The firmware declares no services, hooks or checks.")
     print_services(summary)
     for row in summary.rows:
         say(f"  {row.sign} {row.name}: {row.text}")
@@ -25,4 +24,4 @@ def services(as_json: bool) -> None:
 
 def print_services(summary: services_words.ServicesWords | None) -> None:
     if summary is not None:
-        say(_("Services:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())
+        say(f"Services: {summary.sign} {summary.text} {summary.remedy}".rstrip())

@@ -13,7 +13,7 @@ from dataclasses import MISSING, dataclass, fields
 from ipaddress import ip_address
 from typing import Annotated, Any, Self, TypeVar
 
-from ..errors import ConfigError
+from ..errors import ConfigError, cause_of
 from ..settings.values import REQUIRED, Json, read, write
 
 #: When a hook is called.
@@ -28,10 +28,10 @@ MIN_LIMIT_S, MAX_LIMIT_S = 0.1, 60.0
 MAX_INTERVAL_S = 3600.0
 #: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.
 _GUEST_KINDS = {
-    "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "State a path, for example /welcome or :8080/welcome."),
+    "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "Give a path, for example /welcome or :8080/welcome."),
     "dhcp": ("DHCP", "", "Leave it out."),
-    "dns": ("DNS", r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", "State a name, for example www.example.com."),
-    "uplink": ("uplink", r" *\S.{0,200}", "State addresses with ports: 192.0.2.1:443, or with ipv6 [2001:db8::1]:443."),
+    "dns": ("DNS", r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", "Give a name, for example www.example.com."),
+    "uplink": ("uplink", r" *\S.{0,200}", "Give address:port, such as 192.0.2.1:443 or (ipv6) [2001:db8::1]:443."),
 }
 
 Argv = tuple[str, ...]
@@ -42,7 +42,7 @@ T = TypeVar("T", "Service", "Hook", "Check", "GuestCheck")
 class Service:
     """A program that runs on the active gateway only, or on both.
 
-    Stated by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
+    Declared by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
 
     :param name: the display name.
     :param runs_on: ``active`` or ``both``.
@@ -77,14 +77,14 @@ class Service:
         if self.refresh and self.runs_on != "both":
             raise _refuse(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
         if not isinstance(self.unit, str):
-            raise _refuse(self, "unit must be a text", "For example kea.service.")
+            raise _refuse(self, "unit must be a string", "For example kea.service.")
         if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
-            raise _refuse(self, f"unit {self.unit!r:.60} is no name of a systemd unit", "For example kea.service.")
+            raise _refuse(self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service.")
         three = [self.start, self.stop, self.status]
         if any(three) and not all(three):
-            raise _refuse(self, "start, stop and status belong together", "State all three.")
+            raise _refuse(self, "start, stop and status belong together", "Set all three.")
         if sum(map(bool, (self.unit, self.run, self.start))) != 1:
-            raise _refuse(self, "it must be stated how to run it, in one way", "State unit, or run, or start.")
+            raise _refuse(self, "exactly one way to run it is required", "Set one of unit, run and start.")
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ class Hook:
         if type(self.order) is not int:
             raise _refuse(self, "order must be a whole number", "Lower ones are called first.")
         if bool(self.command) == (self.number >= 0):
-            raise _refuse(self, "it has no command", "State the program and its arguments, as a list.")
+            raise _refuse(self, "it has no command", "Give the program and its arguments as a list.")
 
 
 @dataclass(frozen=True)
@@ -155,7 +155,7 @@ class GuestCheck:
     """A ready-made check that asks what a guest would ask.
 
     :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
-    :param port: the guests' network port. Its first shared address is asked.
+    :param port: the guests' interface. Its first shared address is asked.
     :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
     :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
     :param command: a self-test that both gateways run, such as ``dnsmasq --test``; it exits with 0 if all is well.
@@ -180,7 +180,7 @@ class GuestCheck:
         _one_of(self, "kind", tuple(_GUEST_KINDS))
         word, form, example = _GUEST_KINDS[self.kind]
         if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
-            raise _refuse(self, "port must be the name of a network port", "For example lan0.")
+            raise _refuse(self, "port must be the name of a network interface", "For example lan0.")
         object.__setattr__(self, "name", self.name or f"{word} on {self.port}{', IPv6' if self.ipv6 else ''}")
         _name(self)
         _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
@@ -237,9 +237,9 @@ class ServicesConfig:
             ("Check", [check.name for check in self.checks] + [check.name for check in self.guest_checks]),
         ):
             if len(names) > MAX_STATED:
-                raise ConfigError(f"More than {MAX_STATED} of the kind {what} are stated.", "State fewer.")
+                raise ConfigError(f"More than {MAX_STATED} {what.lower()}s are declared.", "Declare fewer.")
             for name in sorted(name for name in set(names) if names.count(name) > 1):
-                raise ConfigError(f"{what} {name} is stated twice.", "Give each its own name.")
+                raise ConfigError(f"{what} {name} is declared twice.", "Give each its own name.")
 
     def __bool__(self) -> bool:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
@@ -256,7 +256,9 @@ class ServicesConfig:
         try:
             return read(cls, json.loads(text))
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"What follows the role cannot be read: {error!r:.100}") from None
+            raise ConfigError(
+                f"The declared services, hooks and checks cannot be read: {cause_of(error):.100}",
+            ) from None
 
 
 def service_from(data: object) -> Service:
@@ -273,7 +275,7 @@ def hook_from(data: object) -> Hook:
     :raises ConfigError: it cannot work; names the field.
     """
     if isinstance(data, Mapping) and "number" in data:
-        raise ConfigError("Hook: a field 'number' is not known.", "Register callables by HSMXCluster.hook().")
+        raise ConfigError("Hook: unknown field 'number'.", "Register callables with HSMXCluster.hook().")
     return _declared(Hook, data)
 
 
@@ -304,14 +306,14 @@ def guest_check_from(data: object) -> GuestCheck:
 def _declared(kind: type[T], data: object) -> T:
     word = kind.__name__
     if not isinstance(data, Mapping):
-        raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "State its fields by name.")
+        raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "Use a dict.")
     known = {field.name for field in fields(kind)}
     for name in data:
         if name not in known:
-            raise ConfigError(f"{word}: a field {name!r:.40} is not known.", f"Use {', '.join(sorted(known))}.")
+            raise ConfigError(f"{word}: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
     argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
     if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in data]:
-        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "State it.")
+        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "Add it.")
     try:
         return kind(**argvs)
     except TypeError:
@@ -348,11 +350,12 @@ def _encodable(text: str) -> bool:
 def _command(entry: Any, field: str) -> None:
     argv = getattr(entry, field)
     if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
-        raise _refuse(entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell.")
+        raise _refuse(entry, f"{field} must be a list of strings",
+                      "Give the program and its arguments; no shell is used.")
     for part in argv:
         if not isinstance(part, str) or len(part) > MAX_PART or "\0" in part or not _encodable(part):
             raise _refuse(
-                entry, f"{field} must be a list of texts", "The program and its arguments; there is no shell."
+                entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
             )
     if argv and not argv[0].startswith("/"):
         raise _refuse(

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from ..alarms import Alarm
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..logs import Trouble
 from ..sentence import Sentence
@@ -129,8 +129,8 @@ class ConnectionTracking:
         self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
         self._reception, self._first_port = Reception(), ""
         self._problem: ClusterError | None = None
-        self._trouble = Trouble(log, "conntrackd runs again")  # operators get an alarm
-        self._holding = Trouble(log, "Packets pass again", logging.WARNING)
+        self._trouble = Trouble(log, "conntrackd is running again")  # operators get an alarm
+        self._holding = Trouble(log, "Packets are no longer held back", logging.WARNING)
         self._started_s = self._next_start_s = self._next_look_s = 0.0
         self._wait_s = _FIRST_WAIT_S
         self._entries: dict[str, int] = {}
@@ -213,12 +213,13 @@ class ConnectionTracking:
         """
         alarms, problem = [], self._problem or ClusterError("")
         if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
-            text: str = Sentence("conntrackd does not run (%(why)s): guests' connections break at a fail-over.",
+            text = Sentence("conntrackd is not running (%(why)s): guests' connections will break at a failover.",
                                  why=problem.message)
             alarms.append(Alarm("conntrack", "warning", text, problem.remedy))
         elif state == "running" and self._no_events:
-            text = "The kernel reports no connections to conntrackd: guests' connections break at a fail-over."
-            remedy = "Set the sysctl net.netfilter.nf_conntrack_events to 1."
+            text = Sentence("The kernel reports no connections to conntrackd: guests' connections will break at a "
+                            "failover.")
+            remedy = Sentence("Set the sysctl net.netfilter.nf_conntrack_events to 1.")
             alarms.append(Alarm("conntrack_events", "warning", text, remedy))
         return {
             "state": state, "active": self._active, "problem": problem.message, "remedy": problem.remedy,
@@ -255,7 +256,7 @@ class ConnectionTracking:
                     stdin=subprocess.DEVNULL, stdout=output, stderr=output,
                 )  # fmt: skip
         except OSError as error:
-            self._failed(now_s, ClusterError(f"{error.filename}: {error.strerror}"))
+            self._failed(now_s, ClusterError(cause_of(error)))
         except ClusterError as error:
             self._failed(now_s, error)
         else:
@@ -284,19 +285,18 @@ class ConnectionTracking:
             return
         said = _end_of(self._setup.output).strip().splitlines()
         self._ready, self._entries = False, {}
-        why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it ended with %(code)s", code=code)
-        remedy = Sentence("It is started again automatically. Its messages are in %(output)s.",
+        why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it exited with status %(code)s", code=code)
+        remedy = Sentence("It is restarted automatically. Its log is %(output)s.",
                           output=self._setup.output)
-        self._failed(now_s, ClusterError("it did not answer" if self._hung else why, remedy))
+        self._failed(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
         self._let_pass()
 
     def _failed(self, now_s: float, problem: ClusterError) -> None:
         if not _MAXIMUM.exists():
-            problem = ClusterError(
-                "the kernel does not track connections",
-                "Run `modprobe nf_conntrack`. If there is no such module, restart the machine with its newest kernel.",
-            )
-        self._trouble.failed(f"conntrackd does not run: {problem.message}")
+            problem = ClusterError(Sentence("the kernel does not track connections"),
+                                   Sentence("Run `modprobe nf_conntrack`. If the module is missing, reboot into the "
+                                            "newest installed kernel."))
+        self._trouble.failed(f"conntrackd is not running: {problem.message}")
         self._problem = problem
         self._next_start_s = now_s + self._wait_s
         self._wait_s = min(2 * self._wait_s, _LONGEST_WAIT_S)
@@ -304,7 +304,7 @@ class ConnectionTracking:
     def _change_link(self, port: str, now_s: float) -> None:
         """Restart conntrackd on another link. It changes links automatically only on carrier loss."""
         assert self._process is not None
-        log.info("conntrackd receives no messages: it changes to %s", port)
+        log.info("conntrackd receives no messages: switching to %s", port)
         self._process.kill()
         self._process.wait()
         self._process, self._first_port = None, port
@@ -401,7 +401,7 @@ class ConnectionTracking:
                 raise
             self._hung = True
             self._process.kill()
-            raise ClusterError(Sentence("conntrackd does not answer and is started again: %(why)s",
+            raise ClusterError(Sentence("conntrackd does not answer and is being restarted: %(why)s",
                                         why=error.message)) from None
 
     def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:

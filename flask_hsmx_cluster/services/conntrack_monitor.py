@@ -17,7 +17,7 @@ from ..errors import ClusterError, RequestRefused
 from ..firewall.rules import CONNTRACKD
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .participant_config import CABLES
 
 LOOK_INTERVAL_S = 5.0
@@ -27,7 +27,6 @@ ALARM_AFTER_S = 15.0
 BELIEVED_S = 8.0
 #: A gateway that does not know the request is of an older version. It is asked again after this time, s.
 REFUSED_S = 60.0
-_BREAK = "guests' connections break at a fail-over."
 
 
 @dataclass(frozen=True)
@@ -51,7 +50,8 @@ class ConntrackReport:
         match report:
             case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
                 return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
-        raise RequestRefused("The report on conntrackd cannot be read.", "Are both gateways up to date?")
+        raise RequestRefused(Sentence("The other gateway's report on conntrackd cannot be read."),
+                             Sentence("Install the same version on both gateways."))
 
 
 def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
@@ -59,22 +59,28 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
 
     :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
-    remedy = Sentence("Open %(conntrackd)s/udp between the gateways on the sync and the backup link, in both "
-                      "directions.", conntrackd=CONNTRACKD)
+    remedy = Sentence("Open %(port)s/udp between the gateways on the sync and the backup link, in both "
+                      "directions.", port=CONNTRACKD)
     if there is not None and not there.runs:
         return Alarm("conntrack_sync", "warning",
-                     Sentence("conntrackd does not run on %(peer)s: %(value)s", peer=peer, value=_BREAK),
-                     Sentence("Run `flask cluster services` on %(peer)s. Is conntrackd installed and switched on?",
-                              peer=peer))  # fmt: skip
-    ways = [(f"from {peer} to {name}", here), (f"from {name} to {peer}", there or ConntrackReport())]
+                     Sentence("conntrackd is not running on %(peer)s: guests' connections will break at a failover.",
+                              peer=peer),
+                     Sentence("Run `flask cluster services` on %(peer)s. Check that conntrackd is installed and "
+                              "enabled.", peer=peer))
+    ways = [(Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
+            for sender, receiver, report in ((peer, name, here), (name, peer, there or ConntrackReport()))]
     if lost := [way for way, report in ways if not report.hears]:
-        text = Sentence("conntrackd's messages %(lost)s do not arrive: %(value)s",
-                        lost=" and ".join(lost), value=_BREAK)
-        return Alarm("conntrack_sync", "warning", text,
-                     remedy if there else Sentence("%(remedy)s Does it run on %(peer)s?", remedy=remedy, peer=peer))
-    if there and (blocked := [f"on the {kind} link {way}" for way, report in ways for kind in report.blocked]):
-        text = Sentence("conntrackd is blocked %(blocked)s: guests' connections depend on the other link.",
-                        blocked=" and ".join(blocked))
+        text = Sentence("conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a "
+                        "failover.", directions=joined(lost, ", "))
+        if not there:
+            remedy = Sentence("%(remedy)s Check that conntrackd is running on %(peer)s.", remedy=remedy, peer=peer)
+        return Alarm("conntrack_sync", "warning", text, remedy)
+    blocked = [Sentence("on the sync link %(direction)s", direction=way) if kind == "sync"
+               else Sentence("on the backup link %(direction)s", direction=way)
+               for way, report in ways for kind in report.blocked]
+    if there and blocked:
+        text = Sentence("conntrackd is blocked %(where)s: guests' connections depend on the other link.",
+                        where=joined(blocked, ", "))
         return Alarm("conntrack_link", "warning", text, remedy)
     return None
 
@@ -102,7 +108,7 @@ class ConntrackMonitor(Manager):
         self._suspected.update([found] if found else [], now)
         lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
         self.registry.update(lasting, now)
-        return found.text if found else "nothing is missed"
+        return found.text if found else "no fault"
 
     def _fault(self) -> Alarm | None:
         here = self._report()

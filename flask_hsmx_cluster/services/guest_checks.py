@@ -19,8 +19,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from ..errors import cause_of
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .config import GuestCheck, guest_check_from
 from .subprocesses import CommandFailed, Program
 
@@ -69,7 +70,7 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
-        raise NotServed(Sentence("%(page)s does not answer in HTTP.", page=page))
+        raise NotServed(Sentence("%(page)s does not answer with HTTP.", page=page))
     if (code := int(status[1])) >= 400 and code != 511:  # 511 asks for a login (RFC 6585)
         raise NotServed(Sentence("%(page)s answers with status %(code)s.", page=page, code=code))
 
@@ -87,7 +88,7 @@ def dns(address: str, name: str, limit_s: float) -> None:
                                      server=server, name=name),
                             upstream=True) from None
     if code or not answers:
-        why = _DNS_ERRORS.get(code, f"code {code}") if code else "the answer is empty"
+        why = _DNS_ERRORS.get(code, f"RCODE {code}") if code else Sentence("the answer is empty")
         raise NotServed(Sentence("%(server)s has no address for %(name)s: %(why)s.", server=server, name=name, why=why),
                         upstream=True)
 
@@ -96,7 +97,7 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
     """Ask for an offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
     deadline, number, offered = boot_time_s() + limit_s, os.urandom(4), False
     with (
-        _asking(f"DHCP on {device}"), _dhcp_listener(device) as listener,
+        _asking(Sentence("DHCP on %(device)s", device=device)), _dhcp_listener(device) as listener,
         socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as sender,
     ):  # fmt: skip
         # The kernel gives a broadcast to the wire and to this machine's own servers.
@@ -110,21 +111,23 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
                     if options.get(_DHCP_ROUTER, b"")[:4] == socket.inet_aton(router):
                         return
                     offered = True
-    problem = Sentence("does not name %(router)s as the router", router=router) if offered else "offers no address"
-    raise NotServed(Sentence("DHCP on %(device)s %(problem)s.", device=device, problem=problem))
+    if offered:
+        raise NotServed(Sentence("DHCP on %(device)s does not name %(router)s as the router.", device=device,
+                                 router=router))
+    raise NotServed(Sentence("DHCP on %(device)s offers no address.", device=device))
 
 
 def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
     """Connect to the outside from an address of the guests' network, so that their routes and NAT apply."""
     switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
-    with _asking(f"Port {device}"):
+    with _asking(Sentence("Interface %(device)s", device=device)):
         if Path("/proc/sys", switch).read_text().strip() == "0":
             raise NotServed(Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch))
     try:
         outside(targets, limit_s, source=address)
     except NotServed:
         outside(targets, limit_s)
-        raise NotServed(Sentence("The gateway reaches the outside, but not from %(address)s: NAT or a route is wrong.",
+        raise NotServed(Sentence("The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.",
                                  address=address)) from None
 
 
@@ -135,8 +138,8 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
         try:
             return socket.create_connection((host, port), limit_s / len(targets), (source, 0)).close()
         except OSError as error:
-            problems.append(f"{host} port {port}: {error.strerror or 'no answer'}")
-    raise NotServed(Sentence("The outside cannot be reached (%(problems)s).", problems="; ".join(problems)),
+            problems.append(Sentence("%(host)s port %(port)s: %(why)s", host=host, port=port, why=cause_of(error)))
+    raise NotServed(Sentence("The internet is not reachable (%(problems)s).", problems=joined(problems, "; ")),
                     upstream=True)
 
 
@@ -170,7 +173,7 @@ def _asking(whom: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise NotServed(Sentence("%(whom)s does not answer: %(why)s.",
-                                 whom=whom, why=error.strerror or "timed out")) from None
+                                 whom=whom, why=cause_of(error))) from None
 
 
 def _datagrams(address: str) -> socket.socket:
@@ -234,7 +237,7 @@ class Finding:
         try:
             probe()
         except NotServed as error:
-            self.problem, self.upstream, self.failures = str(error), error.upstream, self.failures + 1
+            self.problem, self.upstream, self.failures = error.args[0], error.upstream, self.failures + 1
             self.state = "bad" if self.failures >= FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
         else:
             self.state, self.problem, self.upstream, self.failures = "good", "", False, 0

@@ -33,10 +33,10 @@ FORGIVEN_AFTER_S = 600.0
 Rows = Mapping[str, Mapping[str, Any]]
 
 _LOOK_AT = {
-    "portal": "Check the portal's web server, and the firewall.",
-    "dhcp": "Check the DHCP server, whether its pool is used up, and the firewall.",
-    "dns": "Check the DNS server, its upstream servers, and the firewall.",
-    "uplink": "Check the WAN connection, the default route, forwarding and NAT.",
+    "portal": Sentence("Check the portal's web server and the firewall."),
+    "dhcp": Sentence("Check the DHCP server, its pool of free addresses and the firewall."),
+    "dns": Sentence("Check the DNS server, its upstream servers and the firewall."),
+    "uplink": Sentence("Check the WAN connection, the default route, forwarding and NAT."),
 }
 
 
@@ -100,7 +100,7 @@ class GuestMonitor:
         return LOOK_INTERVAL_S if troubled else IDLE_INTERVAL_S
 
     def look(self) -> str:
-        """Compare both gateways' findings, and tell the decision core what is worth a fail-over."""
+        """Compare both gateways' findings, and tell the decision core what is worth a failover."""
         now, mine = boot_time_s(), self._rows(active=True)
         if not mine:
             self._theirs, self._ask_at = {}, now + ASK_INTERVAL_S
@@ -125,7 +125,7 @@ class GuestMonitor:
 
     def health(self) -> list[dict[str, Any]]:
         """Return the faults that count as ill health but are not reported to the decision core."""
-        return [{"key": f"guests_{name}", "text": f"the check {name} fails", "moves": False}
+        return [{"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
                 for name in faults(self._rows(active=True), self._theirs) if name not in self._moving]  # fmt: skip
 
     def alarms(self) -> Iterator[Alarm]:

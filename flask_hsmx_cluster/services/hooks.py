@@ -17,7 +17,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .config import RUNNER_FD, Argv, Hook, stated_hook
 from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
@@ -29,8 +29,8 @@ AGAIN_S, MAX_AGAIN_S = 5.0, 160.0
 ANSWER_S = 0.2
 #: An app that is not loaded after this time is an alarm, s.
 MAX_LOAD_S = 60.0
-_UNREADABLE = Trouble(log, "What the process with the app says can be read again", logging.WARNING)
-_SEE = "See what `flask cluster hooks` said in the agent's log."
+_UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
+_SEE = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 #: A failure is shown until the hook has worked again, or for this long, s.
 SHOWN_S = 24 * 3600.0
 
@@ -120,7 +120,7 @@ class Runner:
         """
         with self._lock:
             if self._socket is None:
-                raise AppNotLoaded("the app is not loaded.", _SEE)
+                raise AppNotLoaded(Sentence("the app is not loaded."), _SEE)
             self._number += 1
             this, answer, waiting, program = self._number, Future[str](), self._waiting, self._program
             waiting[this] = answer
@@ -131,13 +131,13 @@ class Runner:
             error = answer.result(limit_s + ANSWER_S)
         except TimeoutError:
             if program is not None and program.code() is not None:  # what it has forked keeps the connection open
-                raise AppNotLoaded("the process that has the app ended.", _SEE) from None
-            late = Sentence("it was not done within %(seconds)s s, and was ended.", seconds=f"{limit_s:.1f}")
-            raise CommandFailed(late, "See what it waits for.") from None
+                raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE) from None
+            late = Sentence("it did not finish within %(seconds)s s and was killed.", seconds=f"{limit_s:.1f}")
+            raise CommandFailed(late, Sentence("Find out what it is waiting for.")) from None
         finally:
             waiting.pop(this, None)
         if error:
-            raise CommandFailed(f"{error}.", "See the agent's log.")
+            raise CommandFailed(f"{error}.", Sentence("See the agent's log (journalctl -u hsmx-cluster-agent)."))
 
     def _end(self) -> None:
         """Stop the runner and its children."""
@@ -161,8 +161,9 @@ class Runner:
         """Return the alarm if the app cannot be loaded."""
         if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
             return []
-        text = "The app is not loaded: its hooks and checks are not called"
-        return [Alarm("hooks_app", "critical", text, Sentence("%(see)s It is tried again.", see=_SEE))]
+        text = Sentence("The app is not loaded, so its hooks and checks do not run.")
+        return [Alarm("hooks_app", "critical", text,
+                      Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE))]
 
     def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
@@ -178,7 +179,9 @@ class Runner:
                     self._part()
         while waiting:
             with contextlib.suppress(KeyError):  # the caller has just timed out
-                waiting.popitem()[1].set_exception(AppNotLoaded("the process that has the app ended.", _SEE))
+                waiting.popitem()[1].set_exception(AppNotLoaded(
+                    Sentence("the process that runs the app's hooks has exited."), _SEE,
+                ))
 
 
 def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
@@ -187,7 +190,7 @@ def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
         answer = json.loads(data)
         asked, error = waiting.pop(answer["id"], None), str(answer["error"])
     except (ValueError, KeyError, TypeError, RecursionError):
-        _UNREADABLE.failed("What the process with the app says cannot be read")
+        _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()
     if asked is not None:
@@ -257,9 +260,9 @@ class Hooks:
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < SHOWN_S:
                 yield Alarm(f"hook_{hook.step}_{hook.name}", "warning",
-                            Sentence("Hook %(name)s (%(step)s) failed when the role changed: %(why)s",
+                            Sentence("Hook %(name)s (%(step)s) failed at the last role change: %(why)s",
                                      name=hook.name, step=hook.step, why=outcome.error.message),
-                            Sentence("%(remedy)s Shown until it works, for a day at most.",
+                            Sentence("%(remedy)s This alarm clears when the hook succeeds, or after a day.",
                                      remedy=outcome.error.remedy))
 
     def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
@@ -285,10 +288,11 @@ class Hooks:
                 self._call_one(hook, context)
             except ClusterError as problem:
                 error = problem
-                failed.append(f"Hook {hook.name} ({step}) failed: {error.message}")
+                failed.append(Sentence("Hook %(name)s (%(step)s) failed: %(why)s", name=hook.name, step=step,
+                                       why=error.message))
             self._outcomes[step, hook.name] = _Outcome(began, boot_time_s() - began, error)
         if failed:
-            raise CommandFailed(" ".join(failed), "The change of role went on without it.")
+            raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
 
     def _call_one(self, hook: Hook, context: Mapping[str, Any]) -> None:
         if hook.command:

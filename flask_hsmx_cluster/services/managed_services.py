@@ -10,7 +10,7 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .config import Argv, Service, service_from
 from .subprocesses import CommandFailed, Program, end, end_left_behind
 
@@ -26,6 +26,7 @@ END_S, END_NOW_S = 0.4, 0.2
 
 UNKNOWN = float("-inf")
 SYSTEMCTL = "/usr/bin/systemctl"
+_RETRIED = Sentence("It is retried automatically.")
 
 
 class Managed:
@@ -75,15 +76,18 @@ class Managed:
             if self.program is not None and code is not None:
                 self.program = None
                 end_left_behind(self.mark)  # a service that daemonises would multiply with each restart
-                why = Sentence("it has ended with status %(code)s.", code=code)
-                self.failed(CommandFailed(why, "See the agent's log for what it said."), now)
+                why = Sentence("it exited with status %(code)s.", code=code)
+                self.failed(CommandFailed(why,
+                                          Sentence("See its output in the agent's log (journalctl -u "
+                                                   "hsmx-cluster-agent).")),
+                            now)
             self.turned(self.program is not None)
         elif now - self.asked_at >= STATUS_INTERVAL_S:
             self.asked_at = now
             ran = self.runs
             self.turned(Program(self.commands()[2], self.mark).wait(self.service.limit_s) == 0)
             if ran and not self.runs:
-                self.failed(CommandFailed("it has ended.", "See its own log."), now)
+                self.failed(CommandFailed(Sentence("it has stopped."), Sentence("See the service's log.")), now)
         if self.runs and now - self.since > STEADY_S:
             self.failures, self.problem = 0, None
 
@@ -210,16 +214,17 @@ class FirmwareServices:
 
         :raises CommandFailed: one could not be started; the others are.
         """
-        failed = []
+        failed: list[str] = []
         for managed in self._all:
             if self._wanted(managed) and not managed.runs:
                 try:
                     self._start_one(managed)
                 except ClusterError as error:
                     managed.failed(error)
-                    failed.append(f"{managed.service.name} could not be started: {error.message}")
+                    failed.append(Sentence("%(name)s could not be started: %(why)s", name=managed.service.name,
+                                           why=error.message))
         if failed:
-            raise CommandFailed(" ".join(failed), "It is tried again by itself.")
+            raise CommandFailed(joined(failed), _RETRIED)
 
     def _start_one(self, managed: Managed) -> None:
         with self._lock:  # once it may not run any more, nothing starts it
@@ -249,7 +254,8 @@ class FirmwareServices:
 
         def refused(managed: Managed, error: ClusterError) -> None:
             managed.failed(error)
-            failed.append(f"{managed.service.name} could not be stopped: {error.message}")
+            failed.append(Sentence("%(name)s could not be stopped: %(why)s", name=managed.service.name,
+                                   why=error.message))
 
         for managed in which:
             if not managed.service.run and (managed.runs or managed.asked_at == UNKNOWN):
@@ -271,25 +277,24 @@ class FirmwareServices:
             except ClusterError as error:
                 refused(managed, error)
         if failed:
-            raise CommandFailed(" ".join(failed), "It is tried again by itself.")
+            raise CommandFailed(joined(failed), _RETRIED)
 
     def _alarms(self, managed: Managed) -> list[Alarm]:
         wanted, name, problem = self._wanted(managed), managed.service.name, managed.problem
         if (stale := managed.stale) and managed.runs:
             text = Sentence("Service %(name)s could not be refreshed, so guests may have to log in again: %(why)s",
                             name=name, why=stale.message)
-            remedy = Sentence("%(remedy)s It is tried again by itself.", remedy=stale.remedy)
+            remedy = joined([stale.remedy, _RETRIED])
             return [Alarm(f"service_{name}", "critical", text, remedy)]
         if problem is None or (managed.runs is wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:
-            text = Sentence("Service %(name)s was started again %(failures)s times: %(why)s",
+            text = Sentence("Service %(name)s was restarted %(failures)s times: %(why)s",
                             name=name, failures=managed.failures, why=problem.message)
         elif wanted:
-            text = Sentence("Service %(name)s does not run: %(why)s", name=name, why=problem.message)
+            text = Sentence("Service %(name)s is not running: %(why)s", name=name, why=problem.message)
         else:
-            text = Sentence("Service %(name)s still runs on the passive gateway: %(why)s",
+            text = Sentence("Service %(name)s is still running on the passive gateway: %(why)s",
                             name=name, why=problem.message)
         severity = "warning" if managed.runs and wanted else "critical"
-        remedy = Sentence("%(remedy)s It is tried again by itself.", remedy=problem.remedy)
-        return [Alarm(f"service_{name}", severity, text, remedy.strip())]
+        return [Alarm(f"service_{name}", severity, text, joined([problem.remedy, _RETRIED]))]

@@ -93,7 +93,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def _parts(self) -> dict[str, Part]:
         if self._cluster.heads() is None:
-            return {}  # outside of a cluster nothing is led by a role
+            return {}  # outside of a cluster there are no roles
         found = {name: part(self._cluster) for name, part in PARTS.items()}
         return {name: part for name, part in found.items() if part is not None}
 
@@ -184,13 +184,13 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         if problem and self._client.follow:
             name = self._cluster.config.node_name
             yield Alarm("services", "critical",
-                        Sentence("Services of %(name)s do not follow its role: %(why)s",
+                        Sentence("Services on %(name)s cannot be started or stopped with its role: %(why)s",
                                  name=name, why=problem.message),
                         problem.remedy)  # fmt: skip
         if self._conntrack_absent and conntrack_has_gone(self._cluster):
             yield Alarm("conntrack", "warning",
-                        "conntrackd is no longer installed: guests' connections break at a fail-over.",
-                        "Install it: apt-get install conntrackd. It is used as soon as it is there.")  # fmt: skip
+                        Sentence("conntrackd is no longer installed: guests' connections will break at a failover."),
+                        Sentence("Run `apt-get install conntrackd`. It is then used automatically."))  # fmt: skip
         if self._guests:
             yield from self._guests.alarms()
         for shown in self._shown.get("participants", {}).values():

@@ -1,4 +1,4 @@
-"""Leads the participants from stage to stage, in their order, each step limited in time."""
+"""Moves the participants from stage to stage, in their order, each step limited in time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from .participant import Commanded, Exclusive, Participant, Stage
@@ -132,7 +132,7 @@ class Orchestrator:
         for lane in self._lanes:
             if lane.participant.name == participant and isinstance(lane.participant, Commanded):
                 return lane.participant.command(**wish)
-        raise ClusterError(Sentence("%(participant)s takes no commands.", participant=participant))
+        raise ClusterError(Sentence("%(participant)s accepts no commands.", participant=participant))
 
     def status(self) -> dict[str, Any]:
         """Return the stage and what each participant shows, by its name."""
@@ -187,8 +187,8 @@ class Orchestrator:
         for lane in lanes:
             future = begun.get(lane) or self._begin(lane, stage, stage.value)
             if not self._wait(future, min(deadline, boot_time_s() + alone_s), None if together else stage):
-                why = Sentence("%(name)s: %(stage)s took more than %(seconds)s s; it was not waited for.",
-                               name=lane.participant.name, stage=stage.value, seconds=f"{alone_s:.1f}")
+                why = Sentence("%(name)s: %(stage)s took more than %(seconds)s s, so the role change continued "
+                               "without it.", name=lane.participant.name, stage=stage.value, seconds=f"{alone_s:.1f}")
                 self._failed(lane.participant.name, stage.value, ClusterError(why))
 
     def _downwards(self) -> list[_Lane]:
@@ -253,4 +253,4 @@ class Orchestrator:
 def _as_error(error: Exception) -> ClusterError:
     if isinstance(error, ClusterError):
         return error
-    return ClusterError(f"{type(error).__name__}: {error}".splitlines()[0][:300])
+    return ClusterError(cause_of(error)[:300])

@@ -18,14 +18,14 @@ from .config import GuestCheck, ServicesConfig
 
 #: Where Debian has its daemons, which are not in everybody's path.
 _PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
-#: The cables between the gateways, in the order in which they are used.
+#: The links between the gateways, in the order in which they are used.
 CABLES = ("sync", "backup")
 #: The fraction of a lease for which the agent may be silent before the worker stops active-only services.
 BOUND_LEASES = 0.75
 
 
 def links(cluster: Cluster) -> list[dict[str, str]]:
-    """Return both ends of each cable between the gateways; empty while there is no other gateway."""
+    """Return both ends of each link between the gateways; empty while there is no other gateway."""
     settings = cluster.require_heads().applied.settings
     peer = settings.peer_of(cluster.node_id)
     found = []
@@ -126,7 +126,7 @@ def _pppoe(cluster: Cluster) -> Part | None:
 
 
 def stated_by(cluster: Cluster) -> ServicesConfig:
-    """Return what the firmware states."""
+    """Return the firmware's declarations."""
     return _read(cluster.config.services)
 
 

@@ -16,7 +16,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..linux.nftables import checked_address, checked_port, run
 from ..settings.values import Address
@@ -202,9 +202,9 @@ class PassiveInternet:
         except ClusterError as error:
             seen = {"state": "unreachable", "problem": error.message}
         except OSError as error:
-            seen = {"state": "unreachable", "problem": error.strerror or str(error)}
+            seen = {"state": "unreachable", "problem": cause_of(error)}
         if seen["state"] != self._seen.get("state"):
-            log.info("The outside is %s (%s port %d)", seen["state"], *setup.target)
+            log.info("The internet is %s (%s port %d)", seen["state"], *setup.target)
         self._seen = seen
 
     @staticmethod

@@ -14,10 +14,10 @@ from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux import file_io
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
@@ -65,9 +65,9 @@ class Program:
             )  # fmt: skip
         except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
             self._close()
-            why = error.strerror if isinstance(error, OSError) else type(error).__name__
-            raise CommandFailed(Sentence("%(argv)s cannot be started: %(why)s.", argv=argv[0], why=why),
-                                "Is it installed?") from None
+            raise CommandFailed(Sentence("%(program)s cannot be started: %(why)s.", program=argv[0],
+                                         why=cause_of(error)),
+                                Sentence("Check that it is installed.")) from None
 
     def code(self) -> int | None:
         """Return its exit code; None while it runs."""
@@ -83,9 +83,9 @@ class Program:
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
             self._process.wait()
-            raise CommandFailed(Sentence("%(argv)s was not done within %(seconds)s s, and was ended.",
-                                         argv=self.argv[0], seconds=f"{limit_s:.1f}"),
-                                "See what it waits for.") from None
+            raise CommandFailed(Sentence("%(program)s did not finish within %(seconds)s s and was killed.",
+                                         program=self.argv[0], seconds=f"{limit_s:.1f}"),
+                                Sentence("Find out what it is waiting for.")) from None
         finally:
             self._close()
 
@@ -96,8 +96,12 @@ class Program:
         """
         code = self.wait(limit_s)
         if code:
-            how = f"was ended by signal {-code}" if code < 0 else f"failed with status {code}"
-            raise CommandFailed(f"{self.argv[0]} {how}{self._said and ': '}{self._said}.", "Try it by hand.")
+            if code < 0:
+                how = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
+            else:
+                how = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
+            raise CommandFailed(Sentence("%(text)s.", text=joined([how, self._said], ": ")),
+                                Sentence("Run it manually to see why."))
 
     def _close(self) -> None:
         """Keep the last line of the output after the program has ended."""

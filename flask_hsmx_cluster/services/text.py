@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from ..text import status as words
 from ..translate import gettext as _
+from ..translate import number
 
 Kind = Literal["ok", "warn", "bad", "info", "plain"]
 #: A symbol for each kind of row, so that colour is never the only cue.
@@ -42,54 +43,55 @@ def _connections(shown: dict[str, Any], alarms: Sequence[dict[str, Any]]) -> tup
     name = _("Guests' connections")
     if shown["state"] == "absent":
         return (
-            Row("warn", name, _("conntrackd is not installed: they break at a fail-over.")),
-            _("Install the package (Debian: conntrackd). It is used as soon as it is there."),
+            Row("warn", name, _("conntrackd is not installed: connections will break at a failover.")),
+            _("Run `apt-get install conntrackd`. It is then used automatically."),
         )
     if shown["state"] == "down":
         if not shown["problem"]:
-            return Row("info", name, _("conntrackd is being started.")), ""
+            return Row("info", name, _("conntrackd is starting.")), ""
         return (
-            Row("warn", name, _("conntrackd does not run (%(why)s): they break at a fail-over.", why=shown["problem"])),
-            shown.get("remedy") or _("It is started again automatically."),
+            Row("warn", name,
+                _("conntrackd is not running (%(why)s): connections will break at a failover.", why=shown["problem"])),
+            _(shown.get("remedy", "")) or _("It is restarted automatically."),
         )
     if shown["problem"]:
         return (
-            Row("warn", name, _("conntrackd runs, but a step failed: %(why)s", why=shown["problem"])),
-            shown.get("remedy") or _("Look at the log of this gateway's agent."),
+            Row("warn", name, _("conntrackd is running, but a step failed: %(why)s", why=shown["problem"])),
+            _(shown.get("remedy", "")) or _("See the agent's log: journalctl -u hsmx-cluster-agent"),
         )
     if alarm := next((entry for entry in alarms if entry["key"].startswith("conntrack_")), None):
-        return Row("warn", name, alarm["text"]), alarm["remedy"]
+        return Row("warn", name, _(alarm["text"])), _(alarm["remedy"])
     if not shown.get("hears", True):
-        return Row("info", name, _("conntrackd waits for messages from the other gateway.")), ""
+        return Row("info", name, _("conntrackd is waiting for messages from the other gateway.")), ""
     if shown["active"]:
-        text = _("the other gateway is told of each; %(n)s now.", n=shown["entries"].get("own", 0))
+        text = _("replicated to the other gateway; currently %(n)s.", n=number(shown["entries"].get("own", 0)))
     else:
-        text = _("those of the active gateway are known here; %(n)s now.", n=shown["entries"].get("peer", 0))
+        text = _("replicated from the active gateway; currently %(n)s.", n=number(shown["entries"].get("peer", 0)))
     if (commit := shown["last_commit"]) is not None:
-        text += " " + _("Taken over within %(took)s when this gateway last became active.",
+        text += " " + _("Taken over in %(took)s when this gateway last became active.",
                         took=words.milliseconds(commit["took_ms"]))  # fmt: skip
     return Row("ok", name, text), ""
 
 
 def _passive_internet(shown: dict[str, Any]) -> tuple[Row, str]:
-    name = _("Way to the outside")
+    name = _("Internet access")
     where = _("%(host)s port %(port)s", host=shown["host"], port=shown["port"])
     if shown["state"] == "lending":
-        return Row("ok", name, _("the passive gateway reaches the outside through this one.")), ""
+        return Row("ok", name, _("the passive gateway reaches the internet through this gateway.")), ""
     if shown["state"] == "reachable":
         took = words.milliseconds(shown["took_ms"])
         if shown["through_peer"]:
-            text = _("%(where)s is reached through the active gateway, within %(took)s.", where=where, took=took)
+            text = _("%(where)s is reachable through the active gateway (%(took)s).", where=where, took=took)
         else:
-            text = _("%(where)s is reached by this gateway's own way, within %(took)s.", where=where, took=took)
+            text = _("%(where)s is reachable through this gateway's own uplink (%(took)s).", where=where, took=took)
         return Row("ok", name, text), ""
     if shown["state"] == "unreachable":
         return (
-            Row("warn", name, _("%(where)s cannot be reached: %(why)s.", where=where, why=shown["problem"])),
-            _("See whether the active gateway has internet, whether its firewall and net.ipv4.ip_forward let packets "
-              "from the sync link pass, and whether this gateway has a name server."),
+            Row("warn", name, _("%(where)s is not reachable: %(why)s.", where=where, why=shown["problem"])),
+            _("Check that the active gateway has internet access, that its firewall and net.ipv4.ip_forward allow "
+              "packets from the sync link, and that this gateway has a name server."),
         )  # fmt: skip
-    return Row("info", name, _("whether %(where)s can be reached is not known yet.", where=where)), ""
+    return Row("info", name, _("%(where)s has not been checked yet.", where=where)), ""
 
 
 @dataclass(frozen=True)
@@ -120,52 +122,55 @@ def describe(status: dict[str, Any]) -> ServicesWords | None:
     if not rows and not report["problem"]:
         return None  # the other participants have their own pages
     if report["problem"]:
-        return ServicesWords("bad", _("Services do not follow the role: %(why)s", why=report["problem"]),
-                             report["remedy"], rows)  # fmt: skip
+        return ServicesWords("bad",
+                             _("Services cannot be started or stopped with the role: %(why)s", why=report["problem"]),
+                             _(report["remedy"]), rows)  # fmt: skip
     if any(row.kind == "bad" for row in stated):
-        return ServicesWords("bad", _("A service or a check is not as it should be."),
-                             _("It is tried again by itself. Look at its own log on this gateway."), rows)  # fmt: skip
+        return ServicesWords("bad", _("A service or a check is failing."),
+                             _("It is retried automatically. See the service's log on this gateway."), rows)
     if any(row.kind == "warn" for row in stated):
-        return ServicesWords("warn", _("The services run as they should, but a hook or a check failed."),
-                             _("The change of role goes on without it. Look at the log of this gateway's agent."),
+        return ServicesWords("warn", _("All services are working, but a hook or a check failed."),
+                             _("This does not stop a failover. See the agent's log: journalctl -u hsmx-cluster-agent"),
                              rows)  # fmt: skip
     for row, remedy in of_traffic:
         if row.kind == "warn":
             return ServicesWords("warn", f"{row.name}: {row.text}", remedy, rows)
     if any(row.kind == "info" for row in stated):
         return ServicesWords("info", _("Services are being started or stopped."), "", rows)
-    return ServicesWords("ok", _("Everything that follows the role is as it should be."), "", rows)
+    return ServicesWords("ok", _("All services, hooks and checks are working."), "", rows)
 
 
 def _services(report: dict[str, Any]) -> Iterator[Row]:
     for service in report.get("services", ()):
         name, since = service["name"], words.duration(service["since_s"])
         if service["state"] == "failed":
-            text = _("does not run: %(why)s", why=service["problem"]) if service["wanted"] else _(
-                "still runs, although this gateway stands by: %(why)s", why=service["problem"])  # fmt: skip
+            text = _("not running: %(why)s", why=service["problem"]) if service["wanted"] else _(
+                "still running, although this gateway is passive: %(why)s", why=service["problem"])  # fmt: skip
             yield Row("bad", name, text)
         elif service["state"] == "changes":
-            yield Row("info", name, _("is being started") if service["wanted"] else _("is being stopped"))
+            yield Row("info", name, _("starting") if service["wanted"] else _("stopping"))
         elif service.get("stale"):
             yield Row("bad", name, _("could not be refreshed: %(why)s", why=service["stale"]))
         elif service["runs"]:
-            again = _(" Started again %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
-            where = _("on both gateways") if service["runs_on"] == "both" else _("on the active gateway only")
-            text = _("runs %(where)s, for %(time)s.", where=where, time=since)
-            yield Row("bad", name, text + again) if service["restarts"] > 1 else Row("ok", name, text)
+            if service["runs_on"] == "both":
+                text = _("running for %(time)s; runs on both gateways.", time=since)
+            else:
+                text = _("running for %(time)s; runs on the active gateway only.", time=since)
+            again = _("Restarted %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
+            yield Row("bad", name, f"{text} {again}") if service["restarts"] > 1 else Row("ok", name, text)
         else:
-            yield Row("plain", name, _("stands by: it runs on the active gateway only"))
+            yield Row("plain", name, _("stopped; runs on the active gateway only"))
 
 
 def _checks(report: dict[str, Any]) -> Iterator[Row]:
     for check in report.get("checks", ()):
         name = _("Check %(name)s", name=check["name"])
         if check["state"] == "unknown":
-            yield Row("plain", name, _("not carried out yet"))
+            yield Row("plain", name, _("not run yet"))
             continue
         ago = words.duration(check["checked_s"])
         if check["state"] == "good":
-            yield Row("ok", name, _("was in order %(time)s ago", time=ago))
+            yield Row("ok", name, _("passed %(time)s ago", time=ago))
         else:
             yield Row("bad" if check["moves_role"] else "warn", name,
                       _("failed %(time)s ago: %(why)s", time=ago, why=check["problem"]))  # fmt: skip
@@ -175,26 +180,28 @@ def _guests(report: dict[str, Any]) -> Iterator[Row]:
     for check in report.get("guest_checks", ()):
         name, served, standby = _("Check %(name)s", name=check["name"]), check["served"], check["standby"]
         if not check["address"]:
-            yield Row("plain", name, _("not carried out: the settings have no shared address for it on %(port)s",
+            yield Row("plain", name, _("not run: %(port)s has no virtual IP or guest network",
                                        port=check["port"]))  # fmt: skip
         elif served["state"] == "bad":
             yield Row("bad", name, _("guests are not served: %(why)s", why=served["problem"]))
         elif standby["state"] == "bad":
             yield Row("bad", name, _("the self-test fails: %(why)s", why=standby["problem"]))
         elif problem := served["problem"] or standby["problem"]:
-            yield Row("plain", name, _("is being repeated: %(why)s", why=problem))
+            yield Row("plain", name, _("retrying: %(why)s", why=problem))
         elif served["state"] == "good":
             yield Row("ok", name, _("guests are served") if check["active"] else _("the active gateway serves guests"))
         elif standby["state"] == "good":
             yield Row("ok", name, _("this gateway could serve guests"))
         else:
-            yield Row("plain", name, _("not carried out yet") if check["active"] else _("left to the active gateway"))
+            yield Row("plain", name, _("not run yet") if check["active"] else _("checked by the active gateway"))
 
 
 def _hooks(report: dict[str, Any]) -> Iterator[Row]:
     steps = {
-        "before_active": _("before this gateway becomes active"), "after_active": _("once it is active"),
-        "before_passive": _("before it hands over"), "after_passive": _("once it stands by"),
+        "before_active": _("before this gateway becomes "
+                           "active"), "after_active": _("after this gateway becomes active"),
+        "before_passive": _("before this gateway becomes "
+                            "passive"), "after_passive": _("after this gateway becomes passive"),
     }  # fmt: skip
     for hook in report.get("hooks", ()):
         name = _("Hook %(name)s", name=hook["name"])

@@ -16,7 +16,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from ..worker import AgentSocket, sockets_to_agent
@@ -76,7 +76,7 @@ class ServicesWorker:
                 time.sleep(0.005)
             else:
                 if self._orchestrator.stop_now():
-                    log.warning("The agent is silent: what runs on one gateway only was ended after %.1f s", silent_s)
+                    log.warning("The agent is silent: active-only services were stopped after %.1f s", silent_s)
                 time.sleep(0.1)
 
     def end(self) -> None:
@@ -106,12 +106,12 @@ class ServicesWorker:
                     self._orchestrator.command(**message["arguments"])
                     return {"ok": True, "result": {}}
                 case verb:
-                    raise ClusterError(Sentence("There is no verb %(verb)s.", verb=verb))
+                    raise ClusterError(Sentence("Unknown request: %(verb)s.", verb=verb))
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
         except Exception as error:
             log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(f"{message['verb']}: {error}"[:300]).as_dict()}
+            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
 
     def _failed(self, name: str, step: str, error: ClusterError) -> None:
         said, at = self._said.get(name, ("", float("-inf")))

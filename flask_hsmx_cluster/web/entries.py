@@ -172,4 +172,4 @@ class EntryPage:
 
 def _outdated() -> Finding:
     return Finding(
-        "overtaken", _("Somebody saved other settings meanwhile."), _("Look at the list, and press the button again."))
+        "overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))
