@@ -13,7 +13,7 @@ from flask import Flask, current_app
 from flask.cli import ScriptInfo
 
 NAME = "cluster"
-HELP = "Run this gateway in a high-availability cluster."
+HELP = "Manage the high-availability cluster."
 
 
 def command_for(app: Flask) -> click.Command:

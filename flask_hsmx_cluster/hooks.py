@@ -16,7 +16,7 @@ from typing import Any, Literal, NoReturn
 
 from flask import Flask
 
-from .sentence import Sentence
+from .sentence import Sentence, with_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
@@ -124,4 +124,4 @@ class HookRunner:
                     self._answer(number, Sentence("its process exited with status %(code)s", code=code))
 
     def _answer(self, number: int, error: str) -> None:
-        self._connection.send(json.dumps({"id": number, "error": error}).encode())
+        self._connection.send(json.dumps(with_keys({"id": number, "error": error})).encode())

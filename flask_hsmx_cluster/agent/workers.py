@@ -332,7 +332,7 @@ class SenderProcess:
 
     def _read(self, output: bytes) -> tuple[bool, str]:
         try:
-            found: dict[str, Any] = json.loads(output)
+            found = _message(output)
             result = found["ok"] is True, str(found["answer"])[:1000]
             self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
         except (ValueError, KeyError, TypeError):
@@ -363,7 +363,7 @@ def look(where: str) -> Certificate:
             [*BARE, *worker_module.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
             input=json.dumps({"host": host, "port": int(port)}).encode(), check=False, start_new_session=True,
         )  # fmt: skip
-        found = json.loads(done.stdout)
+        found = _message(done.stdout)
         if "problem" in found:
             raise RequestRefused(str(found["problem"])[:120])
         return Certificate.from_dict(found["certificate"])

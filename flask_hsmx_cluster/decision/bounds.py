@@ -1,8 +1,8 @@
 """The bounds: for how long a fault can leave two gateways on one address, or none, computed from the timing.
 
-Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled pair*: one gateway active, the
-peer passive and past its boot hold, not in maintenance, with the virtual IP seen on its ports, nothing else broken, no
-frame lost by chance, and machines that do what is due within :attr:`Site.late_s`. All times are seconds.
+Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled cluster*: one gateway active,
+the peer passive and past its start-up delay, not in maintenance, with the virtual IP seen on its ports, nothing else
+broken, no frame lost by chance, and machines that react within :attr:`Site.late_s`. All times are seconds.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from .takeover import MAX_PROMOTE_S, MAX_SERVICES_S, MAX_YIELD_S
 
 
 class Fault(Enum):
-    """A fault of a settled pair. It affects the active gateway unless noted."""
+    """A fault of a settled cluster. It affects the active gateway unless noted."""
 
     POWER_OFF = "power_off"
     POWER_OFF_DIRECT = "power_off_direct"  #: and the passive sees the carrier of a cable go
     POWER_BLINK = "power_blink"  #: its machine is back before its silence was noticed
-    POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: its whole machine had stood still within the hour
+    POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: its whole machine had stalled within the hour
     AGENT_DEAD = "agent_dead"  #: killed or frozen; its kernel goes on
     AGENT_THAWED = "agent_thawed"  #: frozen, and it goes on just when its lease has lapsed
     PAUSE = "pause"  #: the whole machine stands still, and goes on later

@@ -187,7 +187,7 @@ class PortFacts(Protocol):
 class Heartbeat:
     """The authenticated content of one heartbeat.
 
-    :param listening: still in its boot hold.
+    :param listening: still in its start-up delay.
     :param forwards: its kernel forwards IPv4 on all ports with shared networks.
     :param served: demonstrably served clients since it lost sight of the peer.
     :param synchronous: what it writes is confirmed by both gateways.

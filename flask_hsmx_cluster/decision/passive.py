@@ -84,7 +84,7 @@ class LeaseWait:
 class Passive:
     """The behaviour of a passive gateway.
 
-    :param listen_until: end of the boot hold, boot time in s.
+    :param listen_until: end of the start-up delay, boot time in s.
     :param adopting: the term to go on with, if this agent was restarted within its lease.
     """
 
@@ -96,13 +96,13 @@ class Passive:
         self.hold: LeaseWait | None = None
         self.next_probe = core.began
         self.peer_lease_until = core.began
-        #: since when both are passive and past their boot hold, boot time in s
+        #: since when both are passive and past their start-up delay, boot time in s
         self.peer_passive_since: float | None = None
         self.granted: Heartbeat | None = None
         self.yield_until = self.ready_until = self.wait_until = -NEVER
         self.ask_listener_at = -NEVER  #: when a listening peer's kernel is probed again
         self.wait_logged = False  #: the current wait is in the event log
-        self.settled = False  #: its boot hold is over, or it has been active
+        self.settled = False  #: its start-up delay is over, or it has been active
 
     def deadline(self) -> float:
         """Return when the next probe, the end of a probe round step, or a suspicion is due, s."""
@@ -230,7 +230,7 @@ class Passive:
             self._break_tie()
 
     def _tie_is_ripe(self) -> bool:
-        """Two passives that hear each other, this one past its boot hold, with nobody handing over."""
+        """Two passives that hear each other, this one past its start-up delay, with nobody handing over."""
         core = self.core
         if core.peer is None or core.peer.role is not Role.PASSIVE or self.peer_passive_since is None:
             return False

@@ -210,7 +210,7 @@ class HeartbeatLoop:
         self.call(self._listen_to_children)
 
     def stop(self) -> None:
-        """Hand over if this gateway is active, say goodbye, and end the loop."""
+        """Hand over if this gateway is active, send a shutdown notice, and end the loop."""
         try:
             if self.call(lambda: self._runtime is not None and self._runtime.core.role is Role.ACTIVE):
                 self._hand_over(HandoverReason.STOP)

@@ -401,7 +401,7 @@ class NodeRuntime:
         try:
             self.lease.hold()
         except NetworkError as error:
-            with contextlib.suppress(NetworkError):  # the lease ends by itself
+            with contextlib.suppress(NetworkError):  # the lease expires anyway
                 self.lease.release()
             self._forget_term()
             self.hear_additions(True)

@@ -28,7 +28,7 @@ from .data_freshness import DataFreshness, seconds_ago
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
 UNWRITTEN_TERMS = 1_000_000
-#: After an agent restart without a machine boot the boot hold is this long, s: the peer is soon heard.
+#: After an agent restart without a machine boot the start-up delay is this long, s: the peer answers soon.
 RESTART_HOLD_S = 1.0
 
 
@@ -62,14 +62,14 @@ class TermMemory:
         """Return the memory of the gateway with this state directory."""
         return cls(_own_directory(Path(state_dir, MEMORY_LINK)) / "reign")
 
-    def remember(self, reign: ActiveTerm) -> None:
+    def remember(self, term: ActiveTerm) -> None:
         """Remember a term, in place of an earlier one.
 
         :raises OSError: writing failed; nothing is remembered then.
         """
         new = self.path.with_suffix(".new")
         try:
-            new.write_text(json.dumps({**asdict(reign), "boot_id": self._boot_id}))
+            new.write_text(json.dumps({**asdict(term), "boot_id": self._boot_id}))
             new.replace(self.path)
         except OSError:
             for path in (new, self.path):
@@ -138,20 +138,20 @@ def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbe
 
 
 def start_of(
-    node: str, terms: tuple[int, int], reign: ActiveTerm | None, valid_s: float, hold_s: float, standing: DataFreshness,
+    node: str, terms: tuple[int, int], last: ActiveTerm | None, valid_s: float, hold_s: float, standing: DataFreshness,
     now: float, claim: bool = False, maintenance: bool = False,
 ) -> Start:  # fmt: skip
     """Return the core's start conditions after a boot, an agent restart, or the creation of a cluster.
 
     :param terms: as :func:`stock_terms` returned them.
-    :param reign: in which this gateway was active when its agent ended, since the machine started.
+    :param last: the term in which this gateway was active when its agent ended, since the machine started.
     :param valid_s: how long the kernel keeps the addresses still, s.
     :param hold_s: how long to listen after a boot of the machine, s.
     """
-    adopted = reign if valid_s > 0 else None
+    adopted = last if valid_s > 0 else None
     return Start(
-        hold_s=min(hold_s, RESTART_HOLD_S) if reign else hold_s,
-        next_term=max(terms[0], reign.term + 1 if reign else 0),
+        hold_s=min(hold_s, RESTART_HOLD_S) if last else hold_s,
+        next_term=max(terms[0], last.term + 1 if last else 0),
         reserved_to=terms[1],
         adopt=Term(adopted.term, node) if adopted else None,
         adopt_until=now + valid_s,

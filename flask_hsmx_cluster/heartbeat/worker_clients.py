@@ -98,7 +98,7 @@ class DatabaseClient:
         self._log_result(str(message["verb"]), text)
         match message["verb"]:
             case "promote" | "renew" if message["term"] != self._term.counter:
-                return []  # of an earlier reign: it says nothing of this one
+                return []  # it belongs to an earlier term
             case "promote":
                 self._granted = self._term if ok else self._granted
                 return [events.DataPromoted(self._term, ok, text), *_synchronous(result)]

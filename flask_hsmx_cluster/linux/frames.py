@@ -63,7 +63,7 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
     """
     wanted = json.dumps([[item.address, item.mac, item.router, item.asker or item.mac] for item in requests])
     try:
-        built = json.loads(_SCAPY.ask(wanted) or '"its process was killed"')
+        built = json.loads(answer) if (answer := _SCAPY.ask(wanted)) else Sentence("its process was killed")
     except OSError as error:
         built = cause_of(error)
     if isinstance(built, str):

@@ -1,6 +1,6 @@
 """A virtual MAC for shared addresses: a macvlan on the port, up on the active only, with one MAC on both gateways.
 
-For networks whose equipment ignores, suppresses or punishes announcements: a fail-over then changes no neighbour's
+For networks whose equipment ignores, suppresses or punishes announcements: a failover then changes no neighbour's
 cache, only the switches' tables, which every frame updates (RFC 5798, section 7.3, does the same).
 """
 

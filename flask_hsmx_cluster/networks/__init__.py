@@ -1,1 +1,1 @@
-"""Subscriber networks, IP aliases and routes, which live on the active gateway."""
+"""Guest networks, IP aliases and routes, which live on the active gateway."""

@@ -1,4 +1,4 @@
-"""Subscriber networks, IP aliases and their routes. Like the virtual IPs, they are on the active gateway only.
+"""Guest networks, IP aliases and their routes. Like the virtual IPs, they are on the active gateway only.
 
 They are part of the settings (:class:`..settings.model.Settings`), not of the replicated database: the agent must bring
 them up while the database is down.
@@ -31,7 +31,7 @@ _NO_ZONE = Constraint(lambda text: "%" not in text, "an address without a zone (
 
 @dataclass(frozen=True)
 class Network:
-    """A subscriber network.
+    """A guest network.
 
     :param address: the gateway's address in it, with the network's prefix length.
     :param port: name of the network port on both gateways; ``lan0.100`` for a VLAN.

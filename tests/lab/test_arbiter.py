@@ -92,14 +92,14 @@ def test_cut_off_from_each_other_one_serves_and_is_followed_when_it_dies(lab: Ar
     lab.faults.kill_agent(active)
     assert within(20, lambda: other.role() == "active"), seen(lab)
     assert holders(lab) == [other.name]
-    assert "the arbiter has granted it" in str(other.call("events", limit=20))
+    assert "the arbiter allowed this gateway" in str(other.call("events", limit=20))
 
 
 def test_while_it_is_away_nothing_moves_and_those_that_are_cut_off_decide_as_without_it(lab: ArbiterLab) -> None:
     before = [claims(gateway) for gateway in lab.gateways]
     lab.arbiter.kill()
     wait_until(lambda: not any(arbiter(gateway)["answers"] for gateway in lab.gateways))
-    assert "cannot be reached" in arbiter(lab.a)["text"]
+    assert "the connection was refused" in arbiter(lab.a)["text"]
     assert "arbiter" in [finding["key"] for finding in lab.a.call("preflight")["findings"]]
     assert roles(lab) == {"a": "active", "b": "passive"}
     assert [claims(gateway) for gateway in lab.gateways] == before
@@ -130,5 +130,5 @@ def test_where_it_is_required_the_one_that_it_does_not_hear_lets_go_first(lab: A
     assert within(15, moved), seen(lab)
     assert not any(both)
     assert holders(lab) == [other.name]
-    assert "neither the other gateway nor the arbiter" in str(active.call("events", limit=20))
+    assert "nor the arbiter confirmed" in str(active.call("events", limit=20))
     lab.arbiter.keep_away(active, False)

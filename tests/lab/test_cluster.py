@@ -233,7 +233,7 @@ def test_maintenance_hands_over_and_keeps_off(lab: Lab) -> None:
 def test_lan_cable(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.pull(lab.a, "lan")
     assert within(1, lambda: lab.b.role() == "active")
-    assert "healthier" in lab.b.call("status")["node"]["why"]
+    assert "had a fault (no cable or carrier on lan0" in lab.b.call("status")["node"]["why"]
     time.sleep(0.2)
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
     lab.faults.plug(lab.a, "lan")

@@ -100,7 +100,7 @@ def test_releasing_twice_is_no_failure(lab: Lab) -> None:
 def test_an_address_on_a_port_that_is_gone_says_so(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
-        with pytest.raises(NetworkError, match="No such device"):
+        with pytest.raises(NetworkError, match="device does not exist"):
             AddressLease(requests, [placed(ip_interface(f"{V4}/24"), ghost)], 2).hold()
 
 

@@ -87,9 +87,10 @@ def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
         found = wait_for_holes(lab, "sync", "backup", "lan0 (Ethernet)")
         edit(lab.a)
         wait_until(lambda: lab.a.call("settings")["revision"] == lab.b.call("settings")["revision"])
-    assert "those of 9000 do not" in found["sync"]
-    assert found["backup"].endswith("gateway-a to gateway-b packets of 1492 bytes arrive, those of 1500 do not.")
-    assert "(Ethernet). From gateway-b to gateway-a packets of 1400 bytes arrive" in found["lan0 (Ethernet)"]
+    assert "packets of 9000 bytes do not" in found["sync"]
+    assert found["backup"].endswith("gateway-a to gateway-b, packets of 1492 bytes arrive, but packets of 1500 bytes "
+                                    "do not.")
+    assert "(Ethernet). From gateway-b to gateway-a, packets of 1400 bytes arrive" in found["lan0 (Ethernet)"]
     wait_for_holes(lab)
     assert not lab.a.call("status")["counters"][DropReason.MALFORMED.value], "the heartbeat hears no probe"
 
@@ -97,7 +98,7 @@ def test_each_black_hole_is_named_until_it_is_mended(lab: Lab) -> None:
 @pytest.mark.thorough
 def test_unequal_mtus_are_found_unasked(lab: Lab) -> None:
     lab.b.namespace.ip("link set sync0 mtu 1400")
-    wait_until(lambda: "From gateway-a to gateway-b packets of 1400 bytes" in holes(lab.a).get("sync", ""))
+    wait_until(lambda: "From gateway-a to gateway-b, packets of 1400 bytes" in holes(lab.a).get("sync", ""))
     lab.a.namespace.ip("link set sync0 mtu 1400")
     wait_until(lambda: not holes(lab.a) and not holes(lab.b))
     jumbo(lab)

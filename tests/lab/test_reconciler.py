@@ -77,7 +77,7 @@ def test_a_copy_is_removed_whoever_set_it(machine: Machine, shared: str, copy: s
     machine.reconciler.run(active, 0.0)
     assert machine.addresses() == [shared] * active
     assert machine.addresses("other") == ["192.0.2.77/24"], "nothing else goes with it"
-    assert "it was removed" in machine.events[0][2]
+    assert "removed" in machine.events[0][2]
 
 
 def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None:

@@ -76,7 +76,7 @@ def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) ->
 def test_another_machine_takes_the_place_of_a_dead_one(lab: Lab) -> None:
     survivor = wait_for_roles(lab)
     dead = lab.other(survivor)
-    with pytest.raises(LabError, match="is not dead"):
+    with pytest.raises(LabError, match="is still running"):
         survivor.cli("replace")
     lab.faults.power_off(dead)
     wait_until(lambda: survivor.call("status")["peer"]["role"] == "unknown")

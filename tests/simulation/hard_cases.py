@@ -44,9 +44,9 @@ class HardCase:
 HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "dead_lan",
-        "The guests' network is dead although the carrier is up: wrong VLAN, half-dead switch",
-        "The passive gateway always asks for each virtual IP. One that nobody answers for, on a port where others are "
-        "heard, is ill health of the active, and moves the role.",
+        "The guests' network is dead although the carrier is up (wrong VLAN, faulty switch)",
+        "The passive gateway continuously probes each virtual IP. If one does not answer on an interface with other "
+        "traffic, the active gateway counts as unhealthy and the cluster fails over.",
         (
             f"{_DEAD_LAN}::test_dead_lan_with_carrier_up_moves_the_role",
             f"{_LAB}::test_dead_lan_with_carrier_up",
@@ -56,9 +56,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "blind_port",
-        "A port has just come up and passes nothing yet: spanning tree, port isolation",
-        "Silence on a port is evidence only if the other gateway was seen there since its carrier came up. Of two that "
-        "are active, the one that served guests stays, whatever the terms.",
+        "An interface has just come up and passes no traffic yet (spanning tree, port isolation)",
+        "Unanswered probes count only if the other gateway was seen on that interface since its carrier came up. Of "
+        "two active gateways, the one that served guests stays, whatever their terms.",
         (
             f"{_DEAD_LAN}::test_bounced_blind_passive_does_not_dethrone_the_server",
             "unit/decision/test_core.py::test_who_served_stays_whatever_the_term",
@@ -71,8 +71,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "forged_hold",
         "A guest answers for the virtual IP, by accident or on purpose",
-        "Only the MAC that the other gateway has signed speaks for it; any other one is an alarm that delays nothing. "
-        "MACs can be forged, too: where Ethernet heartbeats have worked, an answer alone holds for two leases at most.",
+        "Only replies from the MAC that the other gateway has signed count. Any other MAC raises an alarm and delays "
+        "nothing. MACs can be forged too, so if Ethernet heartbeats have worked, ARP replies alone delay a takeover by "
+        "two leases at most.",
         (
             f"{_FAULTS}::test_a_guest_with_the_address_delays_nothing",
             f"{_FAULTS}::test_all_authenticated_paths_cut_but_the_address_answers",
@@ -83,9 +84,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "leaving_hold",
-        "One answer for the virtual IP is lost, and two gateways have it for ever",
-        "A hold ends only after the lease, and after a full burst without an answer. Who claimed out of a hold "
-        "releases as soon as the other gateway answers after all, heartbeats or none.",
+        "One reply for the virtual IP is lost, and both gateways keep the address indefinitely",
+        "A hold ends only after the lease has expired and a full probe round is unanswered. A gateway that took over "
+        "from a hold releases the virtual IP as soon as its peer answers for it, even without heartbeats.",
         (
             f"{_FAULTS}::test_killed_at_any_moment_between_two_renewals",
             f"{_LAB}::test_killed_agent",
@@ -97,9 +98,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "demotion",
-        "A gateway that gives up its role acknowledges writes that the other one never got",
-        "The right to write ends first, waiting commits are broken off, and only then does anything change that would "
-        "let them through.",
+        "A gateway that becomes passive acknowledges writes that its peer never received",
+        "The write lease ends first, and waiting commits are aborted. Only then is anything changed that would let "
+        "them complete.",
         (
             "replication/test_core.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
             f"{_DATA}::test_a_hand_over_refuses_writes_first",
@@ -110,10 +111,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "back_in_time",
-        "A database goes back in time: a snapshot is restored, a disk is cloned",
-        "Positions and a random number of each run, and of each start of a server, are compared before anything "
-        "streams, and again before commits wait. Who is ahead of its source, or behind what it had itself, has "
-        "diverged: it is compared and joins again, with quarantine.",
+        "A database goes back in time (restored snapshot, cloned disk)",
+        "Positions and random IDs of each run and each server start are compared before streaming, and again before "
+        "commits become synchronous. A database that is ahead of its source, or behind its own earlier position, has "
+        "diverged. It is compared and resynced, with quarantine.",
         (
             "replication/test_went_back.py::test_who_went_back_in_time_is_compared_with",
             "replication/test_went_back.py::test_a_log_that_has_grown_past_what_was_received_hides_nothing",
@@ -128,9 +129,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "gates",
-        "What keeps a gateway from claiming never ends: maintenance, a reference address that died with the active",
-        "Gates postpone, they do not forbid: without any sign of the other gateway for three leases it claims with "
-        "what works. Maintenance ends by itself, and outlives a reboot.",
+        "A condition that blocks a takeover never ends (maintenance, a reference address that failed with the active "
+        "gateway)",
+        "These conditions only postpone a takeover. After three leases without a sign of the other gateway, the "
+        "passive gateway takes over anyway. Maintenance survives a reboot and ends automatically.",
         (
             f"{_FAULTS}::test_gates_postpone_but_do_not_forbid",
             f"{_MORE}::test_a_closed_gate_opens_after_three_leases",
@@ -142,9 +144,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "health_flapping",
-        "Cables and checks flap, and the role is thrown to and fro",
-        "Worse counts at once, better after 5 s. What both suffer from moves nothing. The passive answers with its "
-        "present health before anything moves; after a move for health the next one waits 60 s, doubling.",
+        "Cables and checks flap, and the role moves back and forth",
+        "A fault counts at once, a recovery after 5 s. A fault on both gateways causes no failover. The passive "
+        "gateway reports its current health before each failover. After a health failover the next one waits 60 s, and "
+        "this delay doubles each time.",
         (
             "unit/decision/test_core.py::test_health_gets_worse_at_once_and_better_after_a_while",
             "unit/decision/test_core.py::test_the_brake_doubles_and_an_operator_releases_it",
@@ -159,9 +162,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "expiry",
-        "The end of a lease takes the gateway's own addresses along",
-        "The kernel keeps the others when one ends, own addresses come first, and shared ones are host addresses "
-        "beside them. Routes are put back by the agent.",
+        "An expiring lease also removes the gateway's own addresses",
+        "The kernel keeps the other addresses when one expires: own addresses come first, and shared addresses are "
+        "added as host addresses. The agent restores routes.",
         (
             "lab/test_network.py::test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else",
             "lab/test_shared_networks.py::test_a_frozen_agents_gateway_loses_them_and_keeps_its_own",
@@ -173,9 +176,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "degraded",
-        "A gateway goes on alone, and the one without its last writes takes over later",
-        "The other gateway is told before commits no longer wait for it. It remembers since when it lacks something, "
-        "and says so when it has to serve; if it comes up alone it waits first.",
+        "A gateway continues alone, and its peer later takes over without the last writes",
+        "The passive gateway is notified before commits stop waiting for it. It records since when it lacks writes, "
+        "and reports that if it has to serve. If it starts alone, it waits first.",
         (
             f"{_DATA}::test_commits_go_on_alone_only_after_the_other_gateway_was_told",
             f"{_DATA}::test_whoever_takes_over_from_a_degraded_gateway_says_so",
@@ -188,9 +191,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "stalls",
-        "A renewal brings back an address that had lapsed; a hypervisor stops a whole machine",
-        "What has arrived is read before each renewal, and the clock after it: if more than a lease has passed, the "
-        "address goes at once. A machine that stood still once is given more time for an hour.",
+        "A renewal restores an expired address, or a hypervisor pauses a whole machine",
+        "Pending messages are read before each renewal, and the clock after it. If more than a lease has passed, the "
+        "address is removed at once. After a stall, the machine is given more time for an hour.",
         (
             "unit/decision/test_core.py::test_a_renewal_that_resurrected_a_lapsed_address_is_taken_back",
             "unit/decision/test_core.py::test_a_lapsed_lease_is_never_renewed",
@@ -205,9 +208,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "announcements",
-        "Announcements make a switch disable a port, or do nothing; modems know one MAC only",
-        "They are paced, virtual IPs first, and known neighbours are told by unicast, too. A virtual MAC per port "
-        "makes them unnecessary. Questions on the wire stay below what ARP inspection allows, but where a hold ends.",
+        "Announcements make a switch disable a port or have no effect, or a modem accepts only one MAC",
+        "Announcements are rate-limited, virtual IPs first, and also sent to known neighbours by unicast. A virtual "
+        "MAC per interface makes them unnecessary. Probes stay below the limit of ARP inspection, except at the end of "
+        "a hold.",
         (
             "unit/heartbeat/test_announcements.py::test_virtual_ips_go_first_and_each_alias_once_before_any_twice",
             "unit/preflight/test_address_conflicts.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
@@ -223,9 +227,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "beside_the_lease",
-        "What no lease ends: PPPoE, DHCP, RADIUS, router advertisements of a gateway whose agent is dead",
-        "What runs on the active gateway only ends with its agent, before the lease does, and starts on the other one "
-        "only after that. Router advertisements come from an address that is shared.",
+        "PPPoE, DHCP, RADIUS and router advertisements have no lease and could outlive a dead agent",
+        "Active-only services stop with their agent, before the lease expires, and start on the other gateway only "
+        "after that. Router advertisements are sent from a shared address.",
         (
             "simulation/test_services.py::test_random_faults_with_hooks_that_hang",
             "simulation/test_services.py::test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended",
@@ -237,10 +241,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "database_lease",
-        "The wall clock is set, and the right to write lasts longer; a partition has no guard",
-        "The right to write is counted in boot time, and ends before the address does. PostgreSQL's launcher, which "
-        "pauses by the wall clock, is begun anew where it sleeps. Every partition is guarded, and a new one as soon as "
-        "it is seen.",
+        "A change of the wall clock extends the write lease, or a partition has no write protection",
+        "The write lease is counted in boot time and expires before the address lease. PostgreSQL's launcher sleeps by "
+        "the wall clock, so it is restarted if it oversleeps. Every partition is write-protected, a new one as soon as "
+        "it is detected.",
         (
             "replication/test_guard.py::test_a_wall_clock_that_was_stepped_makes_no_lease_longer",
             "replication/test_guard.py::test_what_was_begun_within_the_lease_is_not_committed_after_it",
@@ -254,9 +258,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "terms",
-        "Two reigns have the same number, or a number is used again after a crash",
-        "A term is a counter and the gateway that reigns. Counters are on disk before they are needed; a restart "
-        "skips what was reserved. A higher term of a passive gateway is noted, and nobody yields to it.",
+        "Two terms have the same number, or a number is reused after a crash",
+        "A term is a counter plus the active gateway's ID. Counters are reserved on disk in advance, and a restart "
+        "skips the reserved ones. A passive gateway's higher term is recorded, but the active gateway does not yield "
+        "to it.",
         (
             f"{_FAULTS}::test_terms_only_grow_and_are_unique",
             "simulation/test_changes.py::test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts",
@@ -268,9 +273,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "clones",
-        "A copy of a gateway, disk and all, is switched on",
-        "A gateway's identity belongs to its machine: elsewhere it starts outside any cluster. Another machine that "
-        "proves our own identity is an alarm; while it is heard, this gateway claims nothing.",
+        "A copy of a gateway, including its disk, is switched on",
+        "A gateway's identity is bound to its machine, so a copy starts outside any cluster. Another machine that "
+        "proves the same identity raises an alarm, and this gateway does not take over while that machine is running.",
         (
             "unit/agent/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
             "unit/heartbeat/test_datagram.py::test_two_machines_with_one_identity_prove_each_other",
@@ -286,8 +291,8 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "agent_restart",
         "The agent is restarted, late, or short of memory",
-        "Restarted within its lease, on the same boot, with no other active gateway heard during a burst, it goes on "
-        "with its term. One that ran late listens before it renews, and keeps a lease that is still valid.",
+        "An agent continues its term if it restarts within its lease, on the same boot, and no other active gateway "
+        "answers a probe round. A late agent reads messages before it renews, and keeps a lease that is still valid.",
         (
             f"{_FAULTS}::test_killed_and_restarted_within_the_lease_goes_on_as_the_active",
             f"{_FAULTS}::test_short_freeze_moves_nothing",
@@ -299,9 +304,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "kernel",
-        "An address answers through another port; a thousand renewals a second wake everybody",
-        "Each port answers for its own addresses only. Virtual IPs are renewed each time, aliases in turn. IPv6 "
-        "addresses serve at once, after a question of our own.",
+        "An address answers on another interface, or a thousand renewals a second wake every process",
+        "Each interface answers only for its own addresses. Virtual IPs are renewed every time, aliases in turn. IPv6 "
+        "addresses are usable at once, after the agent's own probe.",
         (
             "lab/test_network.py::test_port_settings_are_made",
             "lab/test_network.py::test_who_renews_need_not_hear_himself",
@@ -313,9 +318,10 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "reboots",
-        "A gateway reboots every ten minutes, and takes the role along each time that it is back",
-        "Equal health never moves the role: who comes back stays passive. A preferred gateway gets it back only after "
-        "a delay, which doubles with each return that does not last, and never before it has every write.",
+        "A gateway reboots every ten minutes and takes the role back each time",
+        "Equal health never causes a failover, so a returning gateway stays passive. A preferred gateway becomes "
+        "active again only when it has every write, and after a delay that doubles with each failback that does not "
+        "last.",
         (
             f"{_FAULTS}::test_returning_gateway_does_not_fail_back",
             f"{_MORE}::test_a_gateway_that_reboots_again_and_again_moves_nothing",
@@ -330,8 +336,8 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "boot_together",
         "Both gateways boot at once",
-        "Each listens first. Two passives that hear each other compare health, data, terms, identity, in this order, "
-        "and one claims; if it cannot, the other one does.",
+        "Each waits for its start-up delay. Two passive gateways compare health, data, terms and identity, in this "
+        "order, and the winner takes over. If it cannot, its peer does.",
         (
             f"{_FAULTS}::test_two_that_boot_together_end_with_one_active",
             f"{_FAULTS}::test_two_that_boot_together_never_hold_the_address_both",
@@ -342,9 +348,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "isolation",
-        "Nothing at all passes between the two gateways, and both reach guests",
-        "No system of two can tell a dead one from an unreachable one: both serve. Once they hear each other the one "
-        "that served stays, and what the other one wrote goes to quarantine.",
+        "Every connection between the gateways fails, and both reach guests",
+        "No two-node cluster can tell a dead peer from an unreachable one, so both serve (split-brain). When contact "
+        "is restored, the gateway that served guests stays, and its peer's writes go to quarantine.",
         (
             f"{_FAULTS}::test_isolation_is_the_documented_limit_and_heals_alone",
             f"{_FAULTS}::test_a_passive_that_hears_nothing_any_more_takes_over_and_the_other_one_sees_it",
@@ -356,9 +362,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "pairing",
-        "Pairing goes over the port of the guests' portal, and can be listened to",
-        "A code lives for minutes, has 95 random bits, and wrong ones do not end it. Who listened learns nothing, not "
-        "even with the code later.",
+        "Pairing uses the TCP port of the guests' portal and can be intercepted",
+        "A code is valid for minutes, has 95 random bits, and is not invalidated by wrong attempts. An eavesdropper "
+        "learns nothing, even with later knowledge of the code.",
         (
             "unit/peer/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
             "unit/peer/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
@@ -370,9 +376,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "web_workers",
-        "A web worker is taken over",
-        "It relays bytes that it cannot read. Keys and the database's power are the agent's; what the control socket "
-        "takes is listed, checked again, and bounded.",
+        "A web worker is compromised",
+        "It relays bytes that it cannot read. Only the agent has the keys and the database privileges. Requests on the "
+        "control socket are listed, checked again, and bounded.",
         (
             "web/test_peer.py::test_relayed_as_it_is",
             "unit/agent/test_control_server.py::test_every_verb_of_the_client_is_served_and_no_other",
@@ -384,9 +390,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "database_access",
-        "The way from one database to the other is used by somebody else",
-        "It is open to one role of the other gateway, from its address, with a pinned certificate. Who applies changes "
-        "may do nothing else, and triggers that nobody declared are refused.",
+        "A third party uses the connection between the databases",
+        "Only one role of the other gateway may connect, from its address, with a pinned certificate. The role that "
+        "applies changes may do nothing else, and undeclared triggers are refused.",
         (
             "replication/test_access.py::test_nobody_else_comes_in_as_the_peer",
             "replication/test_apply_role.py::test_who_applies_may_do_nothing_else",
@@ -397,9 +403,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "files",
-        "An active gateway that was taken over writes code onto the passive one",
-        "The passive gateway pulls, with a key that can do nothing else. Devices and links out of the tree are left "
-        "out, secrets never travel.",
+        "A compromised active gateway writes code onto the passive gateway",
+        "The passive gateway pulls files with a key that can do nothing else. Devices and links that leave the tree "
+        "are skipped, and secrets are never copied.",
         (
             "lab/test_files.py::test_the_key_of_the_other_gateway_can_do_nothing_else",
             "lab/test_files.py::test_what_never_leaves_a_gateway_and_what_is_dangerous",
@@ -410,9 +416,9 @@ HARD_CASES: tuple[HardCase, ...] = (
     ),
     HardCase(
         "hostile_heartbeats",
-        "Somebody floods, replays or forges heartbeats",
-        "They are signed, numbered, bound to their port, and so many are read at a time. A recording is no sign of "
-        "life.",
+        "An attacker floods, replays or forges heartbeats",
+        "Heartbeats are signed, numbered and bound to their interface, and only a limited number is read at a time. A "
+        "replayed heartbeat is not a sign of life.",
         (
             "unit/heartbeat/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
             "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",

@@ -108,7 +108,7 @@ def test_where_it_is_required_nobody_serves_without_it() -> None:
     world.power_off("b")
     world.run(10)
     assert active(world) == []
-    assert any("neither the other gateway nor the arbiter" in note.text for note in world.machines["a"].notes)
+    assert any("nor the arbiter confirmed" in note.text for note in world.machines["a"].notes)
     world.reaches["a"] = True
     world.run(5)
     assert active(world) == ["a"]

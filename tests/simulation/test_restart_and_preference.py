@@ -472,7 +472,7 @@ def test_never_before_it_has_every_write() -> None:
     for _ in range(100):
         world.follow("b", False)
         world.run(0.2)
-    assert active(world) == ["b"] and "every write" in world.core("b").preference.why_not()
+    assert active(world) == ["b"] and "all writes" in world.core("b").preference.why_not()
     began = world.now
     while active(world) != ["a"] and world.now < began + 20:
         world.follow("b", True)

@@ -21,4 +21,4 @@ def test_a_firmwares_own_modules_are_not_taken_for_pythons(tmp_path: Path) -> No
         [sys.executable, "-P", "-c", f"{start}; os.execv(c[0], c)"], cwd=firmware, capture_output=True, text=True,
         env={**os.environ, "PYTHONPATH": str(installed)},
     )  # fmt: skip
-    assert "The agent is started by `flask cluster agent`" in done.stderr
+    assert "Start the agent with `flask cluster agent`" in done.stderr

@@ -121,12 +121,12 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
     assert passed == ["try 0 failed", "another job failed"]
     now[0] += logs.ERROR_AGAIN_S
     fail(ClusterError("try 3"))
-    assert passed[2:] == ["try 3 failed (and 2 times since it was said last)"]
+    assert passed[2:] == ["try 3 failed (repeated 2 times since the last entry)"]
 
 
 @pytest.mark.parametrize(("kind", "severity", "text", "expected"), [
-    ("active", "info", "Became active in term 2@a: an operator asked for a fail-over", logging.INFO),
-    ("active", "info", "Became active in term 2@a: the passive gateway was healthier", logging.WARNING),
+    ("active", "info", "Became active in term 2@a: an operator requested a failover", logging.INFO),
+    ("active", "info", "Became active in term 2@a: gw-a had a fault (disk nearly full)", logging.WARNING),
     ("active", "info", "Became active in term 2@a: gw-a is gone: no answer", logging.WARNING),
     ("peer_lost", "warning", "gw-a is not heard any more", logging.INFO),
     ("peer_stopped", "warning", "gw-a's agent was stopped", logging.INFO),
@@ -157,7 +157,7 @@ def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytes
     alarms.look([alarm("critical", "It ends today.")], 40.0)
     alarms.look([], 50.0)
     assert levels(caplog) == [
-        (30, "It ends in 5 days. Renew it."), (40, "It ends today. Renew it."), (30, "Over: It ends today."),
+        (30, "It ends in 5 days. Renew it."), (40, "It ends today. Renew it."), (30, "Cleared: It ends today."),
     ]  # fmt: skip
 
 
@@ -186,6 +186,6 @@ def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture, cause: 
     for now in (5.0, 10.0, 15.0):
         alarms.look([second, first], now)
     alarms.look([second], 40.0)
-    assert [text for _level, text in levels(caplog)] == ["Cause. Renew it.", "Over: Cause."]
+    assert [text for _level, text in levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
     alarms.look([second], 45.0)
     assert levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"

@@ -87,7 +87,7 @@ def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
         (("add-alias", "10.0.0.7", "lan0", "--note", "x" * 65), "At most 64"),
         (("add-alias", "10.0.0.100", "lan0"), "entered twice"),
         (("add-route", "10.77.0.1/16", "10.0.0.9"), "with its prefix length"),
-        (("add-route", "10.77.0.0/16", "10.99.0.9"), "none of the shared networks"),
+        (("add-route", "10.77.0.0/16", "10.99.0.9"), "not in a shared network"),
         (("remove", "10.0.0.7"), "no network, alias or route 10.0.0.7"),
         (("import-aliases", "-"), "There is no address"),
     ],

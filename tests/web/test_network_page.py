@@ -66,7 +66,7 @@ def test_a_thousand_are_shown_a_hundred_at_a_time_and_found(client: FlaskClient,
         assert client.get(PAGE, query_string={"page": wrong}).status_code == 200
     found = client.get(f"{PAGE}?filter=ROOM+<77>").text
     assert found.count('name="names"') == 1 and "10.50.0.78/32" in found
-    assert "None has this in it" in client.get(PAGE, query_string={"filter": "\"><script>" + "x" * 5000}).text
+    assert "No entry matches" in client.get(PAGE, query_string={"filter": "\"><script>" + "x" * 5000}).text
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_an_address_that_another_machine_has_is_told_beside_its_row(
 
 def test_the_page_says_how_long_it_takes_and_what_was_not_looked_for(client: FlaskClient, formed: FakeAgent) -> None:
     formed.unprobed = 250
-    assert "a hundred take ten seconds" in client.get(PAGE).text
+    assert "takes ten seconds" in client.get(PAGE).text
     add(client, "alias", address="10.0.0.7", port="lan0")
     assert "250 of the new addresses were not looked for" in client.get(PAGE).text
 
@@ -102,8 +102,8 @@ def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
     ("kind", "typed", "message"),
     [
         ("network", {"address": "10.20.0.1", "port": "lan0"}, "Add the prefix length"),
-        ("network", {"address": "10.20.0.1/16"}, "Choose a port"),
-        ("network", {"address": "10.20.0.1/16", "port": "../lan0"}, "is on no network port"),
+        ("network", {"address": "10.20.0.1/16"}, "Choose an interface"),
+        ("network", {"address": "10.20.0.1/16", "port": "../lan0"}, "is not a valid interface name"),
         ("network", {}, "This is not an IP address"),
         ("alias", {"address": "10.0.0.1", "port": "lan0"}, "own address"),
         ("alias", {"address": "10.0.0.7", "port": "lan0", "note": "x" * 65}, "At most 64 characters"),
@@ -112,7 +112,7 @@ def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
         ("list", {"lines": "", "port": "lan0"}, "There is no address"),
         ("list", {"lines": "10.0.0.7\n" * 40000, "port": "lan0"}, "too long"),
         ("list", {"lines": "10.0.0.7\n10.0.0.7", "port": "lan0"}, "entered twice"),
-        ("route", {"destination": "10.77.0.0/16", "via": "10.99.0.1"}, "none of the shared networks"),
+        ("route", {"destination": "10.77.0.0/16", "via": "10.99.0.1"}, "not in a shared network"),
         ("route", {"destination": "anywhere", "via": "10.0.0.9"}, "with its prefix length"),
     ],
 )
@@ -130,7 +130,7 @@ def test_what_makes_no_sense_is_refused_and_kept(
 
 def test_a_warning_stops_nothing_and_is_told(client: FlaskClient, formed: FakeAgent) -> None:
     assert add(client, "alias", address="10.66.0.1", port="sync0").status_code == 303
-    assert "no client is there" in client.get(PAGE).text
+    assert "has no guests" in client.get(PAGE).text
 
 
 def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> None:
@@ -263,11 +263,11 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     ("address", "typed", "message"),
     [
         ("2001:db8:20::1/64", {"advertise": "slaac", "dns": "fe80::1"}, "link-local"),
-        ("2001:db8:20::1/64", {"advertise": "slaac", "dns": "10.0.0.1"}, "is no IPv6 address"),
+        ("2001:db8:20::1/64", {"advertise": "slaac", "dns": "10.0.0.1"}, "is not an IPv6 address"),
         ("2001:db8:20::1/64", {"advertise": "slaac", "dns": "<b>"}, "not an IP address"),
-        ("2001:db8:20::1/64", {"dns": "2001:db8:20::1"}, "Nothing tells guests"),
-        ("2001:db8:20::1/64", {"advertise": "<b>"}, "Choose one of those"),
-        ("2001:db8:30::1/60", {"advertise": "slaac"}, "is no /64"),
+        ("2001:db8:20::1/64", {"dns": "2001:db8:20::1"}, "is not advertised to guests"),
+        ("2001:db8:20::1/64", {"advertise": "<b>"}, "Choose one of the listed"),
+        ("2001:db8:30::1/60", {"advertise": "slaac"}, "is not a /64"),
         ("10.20.0.1/16", {"advertise": "slaac"}, "is an IPv4 network"),
     ],
 )

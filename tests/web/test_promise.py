@@ -25,8 +25,8 @@ def test_the_page_is_linked_and_has_each_fault(client: FlaskClient, formed: Fake
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").get_data(as_text=True)
     text = client.get(PAGE).get_data(as_text=True)
     assert all(f'id="{fault.value}"' in text for fault in Fault)
-    assert "a heartbeat each 100 ms, a lease of 2 s" in text and text.count("while it lasts") == 3
-    assert "wait for the database" not in text and "services and hooks" not in text
+    assert "a heartbeat every 100 ms and a lease of 2 s" in text and text.count("until the fault ends") == 3
+    assert "0.1 s for the database" not in text and "services and hooks" not in text
 
 
 def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeAgent) -> None:
@@ -36,7 +36,7 @@ def test_it_counts_with_the_clusters_settings(client: FlaskClient, formed: FakeA
     slow = told(client)
     assert quick["power_off"][0] == 191 and slow["power_off"][0] == 1316
     assert slow["isolation"] == (0, None) and slow["request"] == quick["request"]
-    assert "a heartbeat each 1000 ms, a lease of 4 s" in client.get(PAGE).get_data(as_text=True)
+    assert "a heartbeat every 1000 ms and a lease of 4 s" in client.get(PAGE).get_data(as_text=True)
 
 
 def test_it_counts_with_what_the_addresses_wait_for(client: FlaskClient, formed: FakeAgent) -> None:
@@ -53,11 +53,12 @@ def test_it_counts_with_the_arbiter(
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
     assert told(client)["power_off"] == (power_off_ms, 0) and told(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)
-    assert "This pair has one, the arbiter" in text and "both serve" not in text and "while it lasts" not in text
+    assert "This cluster requires an arbiter" in text and "both serve" not in text
+    assert "until the fault ends" not in text
 
 
 def test_before_there_is_a_cluster(client: FlaskClient, agent: FakeAgent) -> None:
-    assert "in no cluster yet" in client.get(PAGE).get_data(as_text=True)
+    assert "not in a cluster yet" in client.get(PAGE).get_data(as_text=True)
     assert client.get(REST).get_json()["formed"] is False
 
 
@@ -70,6 +71,6 @@ def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     run = app.test_cli_runner().invoke
     text = run(args=["cluster", "promise"]).output
     assert "Heartbeats each 100 ms, a lease of 2 s" in text
-    assert "! Nothing at all passes between the two, and both reach guests" in text
+    assert "! Every connection between the gateways fails, and both reach guests" in text
     assert "nobody answers: 0.20 s; two have the address: never" in text
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)

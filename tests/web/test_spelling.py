@@ -32,7 +32,7 @@ def test_so_does_the_command(app: Flask, formed: FakeAgent) -> None:
     assert "10.0.0.8/24" in result.stdout and "“Owner”" in result.stderr and "aliases" not in held(formed)
     assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0 and held(formed)["aliases"] == ROWS
     assert "Line 3: 10.0.0.8 is entered twice" in run(app, "import-aliases", "-", text=TABLE).stderr
-    assert "no client is there" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
+    assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
 
 def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, formed: FakeAgent) -> None:
@@ -45,7 +45,7 @@ def test_arguments_need_no_quotes_and_what_is_listed_is_removed(app: Flask, form
     assert run(app, "remove", *run(app, "list", "--filter", "10.0.0.8").stdout.split()).exit_code == 0
     assert held(formed)["aliases"] == ROWS[:1]
     assert run(app, "remove", "-", text=run(app, "list").stdout).exit_code == 0
-    assert run(app, "list").stdout == "There is none.\n"
+    assert run(app, "list").stdout == "No entries.\n"
 
 
 def test_times_have_units(app: Flask, formed: FakeAgent) -> None:

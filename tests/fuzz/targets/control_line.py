@@ -56,7 +56,7 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         try:
-            verb, arguments = control_server._parse(self._of.specific(data))
+            verb, arguments, _user = control_server._parse(self._of.specific(data))
             answer = self._server._carry_out(verb, arguments)
         except ClusterError as error:
             answer, taken = error.as_dict(), False

@@ -500,7 +500,8 @@ def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
     monkeypatch.setattr(other_managers, "managers_of", lambda _settings: there)
     monkeypatch.setattr(runner, "managers_of", lambda _settings: there)
     report = world.a.service.preflight()
-    assert {"key": "managers", "text": "Nothing else configures the shared ports", "ok": True} in report["checked"]
+    assert {"key": "managers", "text": "No other program configures the shared interfaces",
+            "ok": True} in report["checked"]
     assert "port_managed" in {finding["key"] for finding in report["findings"]}
     _period, look = world.a.service.periodic_jobs()["network managers"]
     assert "systemd-networkd manages lan0" in str(look())

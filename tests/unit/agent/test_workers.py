@@ -61,7 +61,7 @@ def test_an_answer_that_is_too_long_is_told_as_such_and_the_next_question_is_ans
 
 
 def test_a_question_that_is_too_long_never_reaches_the_replicator_which_would_end(linked: Linked) -> None:
-    with pytest.raises(RequestRefused, match="too much"):
+    with pytest.raises(RequestRefused, match="too large"):
         linked.link.ask("make", request="x" * 200_000)
     thread = linked.answer_once(ok=True, result={"made": True})
     assert linked.link.ask("make", request="x") == {"made": True}

@@ -52,7 +52,7 @@ def ok(body: object) -> bytes:
 class Server:
     """A server with TLS that wants a certificate, and answers what a test says.
 
-    :param answer: the bytes to send for a path and a question; None: it closes the connection.
+    :param answer: the bytes to send for a path and a question; None: it closed unexpectedly.
     :param step_s: pause between any two bytes of an answer, s.
     """
 
@@ -246,19 +246,19 @@ def answers(content: bytes | None) -> Answer:
 
 
 HOSTILE: dict[str, tuple[bytes | None, str]] = {
-    "no HTTP": (b"\0\1\2 garbage\r\n\r\n", "does not speak HTTP"),
+    "no HTTP": (b"\0\1\2 garbage\r\n\r\n", "not valid HTTP"),
     "no JSON": (ok(b"<html>welcome</html>"), "something else"),
     "a list": (ok([1]), "something else"),
     "nothing of etcd": (ok({}), "something else"),
     "nested": (ok(b"[" * 50_000), "something else"),
-    "huge": (ok(b" " * (MAX_ANSWER + 1)), "more than etcd does"),
+    "huge": (ok(b" " * (MAX_ANSWER + 1)), "too long for etcd"),
     "a chunk without an end": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
-                               "does not speak HTTP"),
-    "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "does not speak HTTP"),
+                               "not valid HTTP"),
+    "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "not valid HTTP"),
     "no length": (b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n", "in time"),
     "a redirect": (b"HTTP/1.1 307 Go\r\nLocation: https://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", "answers 307"),
     "an error": (b'HTTP/1.1 503 No\r\nContent-Length: 20\r\n\r\n{"error":"no leader"', "answers 503"),
-    "closed": (None, "closes the connection"),
+    "closed": (None, "closed unexpectedly"),
 }
 
 
@@ -378,7 +378,7 @@ def test_another_authority_another_address_or_no_certificate_is_refused(
         (serve(Model()), lambda port: stated(authority, port, ca=other.ca)),
         (serve(Model(), address="127.0.0.9"), lambda port: stated(authority, port)),
     ):
-        with client(found(server.port)) as one, pytest.raises(NoAnswer, match="not who it should be"):
+        with client(found(server.port)) as one, pytest.raises(NoAnswer, match="certificate was rejected"):
             one.look()
         assert server.asked == []
     server = serve(Model())
@@ -390,7 +390,7 @@ def test_another_authority_another_address_or_no_certificate_is_refused(
 def test_files_that_are_of_no_use_are_told(authority: Authority, tmp_path: Path) -> None:
     (tmp_path / "broken.pem").write_text("no certificate")
     for path in (tmp_path / "missing.pem", tmp_path / "broken.pem"):
-        with client(stated(authority, 1, ca=path)) as one, pytest.raises(NoAnswer, match="certificates here"):
+        with client(stated(authority, 1, ca=path)) as one, pytest.raises(NoAnswer, match="certificates cannot be used"):
             one.look()
 
 

@@ -122,7 +122,7 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
     first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
     first.start()
     assert asked.wait(2)
-    with pytest.raises(RequestRefused, match="under way"):
+    with pytest.raises(RequestRefused, match="in progress"):
         loop._hand_over(HandoverReason.REQUEST)
     loop._handover_ended(HandoverEnded(True, "done", 0.002))
     first.join(2)

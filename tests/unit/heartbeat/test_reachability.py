@@ -98,7 +98,7 @@ def test_who_cannot_ask_says_nothing(gateway, lacks):
     ("route", "said"),
     [
         (lambda guest: KernelRoute(0), "discards them"),
-        (lambda guest: KernelRoute(7), "sends them to another port"),
+        (lambda guest: KernelRoute(7), "sends them to another interface"),
         (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),  # a part of the network lies elsewhere
     ],
 )
@@ -114,7 +114,7 @@ def test_a_second_port_in_the_same_network_moves_nothing(gateway):
     gateway.be(Role.ACTIVE)
     gateway.runtime.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = lambda guest: KernelRoute(3)
-    assert "another port" in gateway.tick(2) and not gateway.core.health.causes
+    assert "another interface" in gateway.tick(2) and not gateway.core.health.causes
 
 
 def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
@@ -178,5 +178,5 @@ def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
 
 def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addresses(gateway):
     gateway.runtime.enslaved = {"lan0": "bridge", "sync0": "bond"}
-    assert gateway.tick(1) == "Port lan0 is part of a bridge: its addresses serve nobody."
+    assert gateway.tick(1) == "Interface lan0 is part of a bridge, so guests cannot reach its addresses."
     assert gateway.core.health.causes == {Cause(CauseKind.ENSLAVED)}

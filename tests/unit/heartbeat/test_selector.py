@@ -66,7 +66,7 @@ def test_after_the_end_nobody_waits(poll: Selector) -> None:
     poll.close()
     waiting.join()
     ask()
-    assert [error.message for error in failed] == ["The agent is being stopped."] * 2
+    assert [error.message for error in failed] == ["The agent is stopping."] * 2
 
 
 def test_many_calls_leave_time_for_what_comes_in(poll: Selector) -> None:

@@ -158,7 +158,7 @@ def test_an_agent_without_shared_memory_starts(
 ) -> None:
     shared.rmdir()
     memory = TermMemory.of(gateway(tmp_path))
-    assert "will give up the addresses" in caplog.text and recalled(memory) is None
+    assert "will release the virtual IPs" in caplog.text and recalled(memory) is None
     memory.forget()
     with pytest.raises(OSError):
         memory.remember(of(7))

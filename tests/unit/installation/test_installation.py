@@ -176,7 +176,7 @@ def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypat
     machine.Installer(stated, run).install(SITE)
     assert run.call_args_list[0].args == ("usermod", "--shell", "/bin/sh", "hsmx-cluster")
     user.pw_dir = "/home/hsmx-cluster"  # as version 0.1 had it made
-    with pytest.raises(RequestRefused, match="cannot while the agent runs"):
+    with pytest.raises(RequestRefused, match="impossible while the agent is running"):
         machine.Installer(stated, run).install(SITE)
 
 

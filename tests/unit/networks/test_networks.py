@@ -192,7 +192,7 @@ def test_a_port_that_one_gateway_lacks_is_told_and_stops_nothing() -> None:
     assert found(FULL, one_lacks) == {}
     assert found(FULL, one_lacks, blocking=False) == {"networks.0.port": "port_missing"}
     (finding,) = rules.check(FULL, one_lacks)
-    assert finding.text == "B has no network port lan0.100: 10.20.0.1/16 would not be there while B is active."
+    assert finding.text == "B has no interface lan0.100, so 10.20.0.1/16 would be missing while it is active."
 
 
 def test_a_port_that_no_gateway_has_is_refused() -> None:
@@ -251,7 +251,7 @@ def test_of_a_thousand_mistakes_the_first_few_are_told() -> None:
     wrong = replace(GOOD, aliases=tuple(alias("127.0.0.5/32") for _ in range(1000)))
     findings = rules.check(wrong, WITH_VLAN)
     assert len(findings) < 40
-    assert "There are 990 more of this kind." in {one.text for one in findings}
+    assert "Further problems of this kind: 990." in {one.text for one in findings}
 
 
 # Size and storage

@@ -93,7 +93,7 @@ def test_gateways_with_one_identity_that_are_not_told_apart_join(world: World) -
         session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
     world.form()
     assert a.store.node_id != b.store.node_id and len(a.store.heads().applied.settings.nodes) == 2
-    assert any("same machine id" in event["text"] for event in b.service.events(10)["events"])
+    assert any("same machine ID" in event["text"] for event in b.service.events(10)["events"])
 
 
 def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
@@ -148,14 +148,14 @@ def test_whose_code_is_refused_because_of_a_restart_is_told_to_repeat_it(world: 
     world.tap = restart
     with pytest.raises(PairingFailed) as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert "repeat with the same code" in refused.value.remedy
+    assert "again with the same code" in refused.value.remedy
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
 def test_a_code_of_an_earlier_boot_is_dead(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     monkeypatch.setattr("flask_hsmx_cluster.agent.store.store.machine_boot_id", lambda: "another boot")
-    with pytest.raises(PairingFailed, match="No pairing code"):
+    with pytest.raises(PairingFailed, match="no valid pairing code"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
@@ -163,7 +163,7 @@ def test_an_expired_code_is_dead_and_forgotten(world: World, monkeypatch: pytest
     code = world.a.service.create(settings_of_one())["code"]
     later = checks.time.clock_gettime(checks.time.CLOCK_BOOTTIME) + 601
     monkeypatch.setattr("flask_hsmx_cluster.peer.invitation.boot_time_s", lambda: later)
-    with pytest.raises(PairingFailed, match="No pairing code") as refused:
+    with pytest.raises(PairingFailed, match="no valid pairing code") as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "`flask cluster pairing-code`" in refused.value.remedy, "what the first gateway does not refuse"
     world.a.service.periodic_jobs()["housekeeping"][1]()
@@ -175,7 +175,7 @@ def test_a_used_code_serves_nobody_else(world: World) -> None:
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.b.service.leave(force=True)
     world.b.store.reset_identity("another machine", {})
-    with pytest.raises(PairingFailed, match=r"No pairing code|has been used"):
+    with pytest.raises(PairingFailed, match=r"no valid pairing code|already been used"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
@@ -423,7 +423,7 @@ def finish(world: World) -> str | None:
 def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.tap = Loser(7, request=False, for_good=True)  # the answer to commit, and all after it
-    with pytest.raises(PeerUnavailable, match="last answer is missing"):
+    with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert [alarm["key"] for alarm in world.b.service.status()["alarms"]] == ["joining"]
     world.tap = lambda _to, _path, deliver: deliver()
@@ -435,10 +435,10 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
 def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.tap = Loser(7, request=False, for_good=True)
-    with pytest.raises(PeerUnavailable, match="last answer is missing"):
+    with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "`flask cluster leave --force`" in world.b.service.status()["alarms"][0]["remedy"]
-    with pytest.raises(RequestRefused, match="waits for the other gateway's last answer"):
+    with pytest.raises(RequestRefused, match="waiting for the other gateway's final confirmation"):
         world.b.service.leave()
     assert world.b.store.joining() is not None
     assert world.b.service.leave(force=True) == {"left": True, "peer_informed": False}

@@ -32,7 +32,7 @@ def test_the_active_hands_over_before_it_leaves(world: World) -> None:
 
 def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
     world.cut = True
-    with pytest.raises(PeerUnavailable, match="would not know"):
+    with pytest.raises(PeerUnavailable, match="cannot be notified"):
         world.b.service.leave()
     assert world.b.service.settings()["formed"]
     assert world.b.service.leave(force=True) == {"left": True, "peer_informed": False}

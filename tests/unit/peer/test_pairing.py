@@ -81,7 +81,7 @@ def test_an_expired_code_is_dead() -> None:
     side = offerer()
     joiner = proven(side)
     assert side.alive(99.9) and not side.alive(100.0)
-    with pytest.raises(PairingFailed, match="No pairing code"):
+    with pytest.raises(PairingFailed, match="no valid pairing code"):
         joiner.on_answer(side.receive(joiner.request(b"x"), 100.0, echo))
 
 

@@ -42,7 +42,7 @@ def measured(world: World) -> tuple[list[str], str]:
 
 def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: World, arriving: Arriving) -> None:
     assert measured(world) == (["mtu_sync"], "backup")
-    assert "From B to A packets of 1500 bytes arrive, those of 9000 do not." in alarms(world.b)["mtu_sync"]
+    assert "From B to A, packets of 1500 bytes arrive, but packets of 9000 bytes do not." in alarms(world.b)["mtu_sync"]
     world.cut = True
     assert measured(world) == (["mtu_sync"], "backup"), "conntrackd is not restarted when the other one dies"
     world.cut, arriving["sync0"] = False, cycle([9000])

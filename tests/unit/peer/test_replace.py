@@ -89,14 +89,14 @@ def test_refused_while_its_agent_answers(world: World) -> None:
 def test_refused_while_it_is_heard(world: World) -> None:
     dead(world)
     world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
-    with pytest.raises(RequestRefused, match="it is heard on backup"):
+    with pytest.raises(RequestRefused, match="its heartbeats arrive on backup"):
         world.a.service.replace()
 
 
 def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
     world.cut = True  # the cables are cut, the other one serves
     world.a.heartbeat.role, world.b.heartbeat.role = "passive", "active"
-    with pytest.raises(RequestRefused, match=f"something else answers at {LAN_ADDRESS}"):
+    with pytest.raises(RequestRefused, match=f"another machine answers at {LAN_ADDRESS}"):
         world.a.service.replace()
     assert world.a.store.peer() is not None
 
