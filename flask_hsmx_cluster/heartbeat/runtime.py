@@ -150,6 +150,7 @@ class NodeRuntime:
         self._seen: dict[tuple[str, bytes], float] = {}
         self._kept_macs: dict[str, str] = {}
         self._reported_reserved = 0
+        self._claimed_at = 0.0
         self.renewal_slowest_s = 0.0
 
     def ends_before(self, name: str, ends: UdpEnds) -> UdpEnds | None:
@@ -408,9 +409,24 @@ class NodeRuntime:
             self.tell(events.Refused(error.message))
             return
         self._announce()
-        self.advertiser.start(boot_time_s())
+        announced_at = boot_time_s()
+        self.advertiser.start(announced_at)
         self.services.go(ACTIVE, self.core.why, effect.term, effect.released)
         self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
+        self._record_outage(announced_at, effect.released)
+
+    def _record_outage(self, announced_at: float, released: bool) -> None:
+        """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""
+        core, before, self._claimed_at = self.core, self._claimed_at, announced_at
+        if core.peer is None or not core.peer_was_active or self.announce_waits:
+            return
+        # A passive peer's heartbeats are no such sign, but its grant is: it follows the release at once.
+        heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
+        last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
+        if last_sign > before:
+            self.writer.record("announced", "info", Sentence(
+                "The virtual IPs were announced %(ms)s ms after the last sign that %(peer)s was active",
+                ms=f"{max(0.0, announced_at - last_sign) * 1000:.0f}", peer=core.plan.peer_name))  # fmt: skip
 
     def _release(self) -> None:
         self.announcer.stop()
