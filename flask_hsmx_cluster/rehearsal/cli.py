@@ -1,0 +1,134 @@
+"""``flask cluster rehearsal ...``"""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+from functools import partial
+
+import click
+
+from ..cli.base import call, cluster, command, print_json, say
+from ..settings.values import Json
+from ..translate import format_time
+from . import text as words
+from .window import DAYS
+
+POLL_S = 0.5
+
+
+@cluster.group("rehearsal", short_help="Rehearse a failover and measure it.")
+def rehearsal() -> None:
+    """Fail over on purpose, measure the outage that guests see, check the services and compare the data."""
+
+
+_rehearsal_command = partial(command, group=rehearsal)
+
+
+@_rehearsal_command
+def _status(as_json: bool) -> None:
+    """Show checks, weekly window and sheets."""
+    overview = call("rehearsal")
+    if as_json:
+        return print_json(overview)
+    for finding in overview["obstacles"]:
+        say(f"✕ {finding['text']} {finding['remedy']}")
+    if not overview["obstacles"]:
+        say("✓ A rehearsal can begin.")
+    _print_window(overview["window"])
+    for sheet in overview["sheets"]:
+        say(f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
+            f"{words.milliseconds(sheet['longest_outage_ms']):>9}  {words.who(sheet)}")  # fmt: skip
+    return None
+
+
+@_rehearsal_command
+@click.option("--fail-back/--no-fail-back", default=None,
+              help="Default: fail back, unless the preferred gateway was about to take over.")  # fmt: skip
+@click.option("--wait/--no-wait", default=True, help="Wait for the result (default).")
+def _begin(fail_back: bool | None, wait: bool, as_json: bool) -> None:
+    """Rehearse now.
+
+    The exit code is 1 unless the rehearsal passes. It goes on if this command is interrupted.
+    """
+    sheet = call("rehearsal_begin", **({} if fail_back is None else {"fail_back": fail_back}))
+    shown = set()
+    while wait and sheet["result"] == "running":
+        for state, line in words.steps(sheet):
+            if state == "now" and not as_json and line.text not in shown:
+                shown.add(line.text)
+                say(f"{line.sign} {line.text}")
+        time.sleep(POLL_S)
+        sheet = call("rehearsal_sheet", id=sheet["id"])
+    _print_sheet(sheet, as_json)
+    if sheet["result"] in ("failed", "stopped"):
+        raise SystemExit(1)
+
+
+@_rehearsal_command
+def _stop(as_json: bool) -> None:
+    """Stop the rehearsal that is under way."""
+    sheet = call("rehearsal_stop")
+    print_json(sheet) if as_json else say(f"Rehearsal {sheet['number']} stops. It still fails back if that was wished.")
+
+
+@_rehearsal_command
+@click.argument("sheet_id", metavar="[ID]", default="")
+def _show(sheet_id: str, as_json: bool) -> None:
+    """Show a sheet; by default the newest."""
+    _print_sheet(call("rehearsal_sheet", id=sheet_id), as_json)
+
+
+@_rehearsal_command
+@click.argument("day", type=click.Choice(DAYS, case_sensitive=False))
+@click.argument("opens", metavar="HH:MM", type=click.DateTime(["%H:%M"]))
+@click.option("--zone", required=True, help="The time zone, such as Europe/Brussels or UTC.")
+@click.option("--fail-back/--no-fail-back", default=True, help="Default: fail back.")
+def _allow(day: str, opens: datetime, zone: str, fail_back: bool, as_json: bool) -> None:
+    """Allow a rehearsal each week.
+
+    It begins in the hour after that time, as soon as the cluster is ready.
+    """
+    _print_change(call("rehearsal_allow", day=day, time=f"{opens:%H:%M}", zone=zone, fail_back=fail_back), as_json)
+
+
+@_rehearsal_command
+def _disallow(as_json: bool) -> None:
+    """Switch the weekly rehearsal off."""
+    _print_change(call("rehearsal_disallow"), as_json)
+
+
+@_rehearsal_command
+def _dismiss(as_json: bool) -> None:
+    """End the alarm of a failed rehearsal."""
+    _print_change(call("rehearsal_dismiss"), as_json)
+
+
+def _print_change(answer: Json, as_json: bool) -> None:
+    if as_json:
+        return print_json(answer)
+    _print_window(answer["window"]) if "window" in answer else say("The alarm is dismissed.")
+    return None if answer["delivered"] else say(words.undelivered())
+
+
+def _print_window(window: Json | None) -> None:
+    if window is None:
+        return say("No weekly rehearsal is allowed.")
+    allowed = f" Allowed by {window['by']}." if window["by"] else ""
+    opens = f" Next: {format_time(window['opens_at'])}." if window["opens_at"] else ""
+    return say(f"{words.window(window)}{allowed}{opens}")
+
+
+def _print_sheet(sheet: Json, as_json: bool) -> None:
+    if as_json:
+        return print_json(sheet)
+    say(f"{words.headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
+    say(f"  When: {format_time(sheet['began_at'], 'seconds')}")
+    say(f"  Who: {words.who(sheet)}")
+    lines = words.figures(sheet)
+    lines += [(f"To {move['to']}, {found['address']} on {found['port']}", words.outage(found))
+              for move in sheet["moves"] for found in move["outages"]]  # fmt: skip
+    lines += [(f"{row['name']} on {row['gateway']}", words.service(row)) for row in sheet["services"]]
+    for label, line in lines:
+        say(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
+    return say(f"  Active at the end: {sheet['active']}") if sheet["active"] else None

@@ -1,0 +1,116 @@
+"""What both gateways keep of rehearsals: the sheets, the weekly window, and which windows were used.
+
+It is a file of its own, because older versions must verify the signed settings and open the node store. Two copies
+merge to the same result in any order, so either gateway may be away for a while, or be replaced.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from ..errors import RequestRefused, cause_of
+from ..linux import file_io
+from ..sentence import Sentence, keys_in, restored
+from ..settings.values import Count, Json, Text, between, max_length, read, write
+from .sheet import Sheet, Time
+from .window import Window
+
+log = logging.getLogger(__name__)
+#: A year of weekly rehearsals, and some on demand.
+MAX_SHEETS = 60
+#: Used windows that are remembered: a clock that is set back opens none of them again.
+MAX_USED = 16
+
+
+@dataclass(frozen=True)
+class Book:
+    """One gateway's copy.
+
+    :param window_revision: the later change of the window has the higher one.
+    :param used: the openings of windows that have had their rehearsal.
+    :param dismissed: no sheet up to this number raises an alarm.
+    :param sheets: newest first.
+    """
+
+    cluster_id: Text
+    window: Window | None = None
+    window_revision: Annotated[int, between(0, 2**53)] = 0
+    used: Annotated[tuple[Time, ...], max_length(MAX_USED)] = ()
+    dismissed: Count = 0
+    sheets: Annotated[tuple[Sheet, ...], max_length(MAX_SHEETS)] = ()
+
+    def merged(self, other: Book) -> Book:
+        """Return the newer of everything. Of two simultaneous changes of the window, its withdrawal wins."""
+        newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
+        sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
+        return Book(
+            self.cluster_id, newer.window, newer.window_revision, tuple(sorted({*self.used, *other.used})[-MAX_USED:]),
+            max(self.dismissed, other.dismissed),
+            tuple(sorted(sheets.values(), key=lambda sheet: (sheet.number, sheet.id), reverse=True)[:MAX_SHEETS]),
+        )  # fmt: skip
+
+    def running(self) -> Sheet | None:
+        return next((sheet for sheet in self.sheets if sheet.result == "running"), None)
+
+    def alarming(self) -> Sheet | None:
+        """Return the last failed rehearsal, unless a later one has passed or somebody has dismissed it."""
+        last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
+        return last if last and last.result == "failed" and last.number > self.dismissed else None
+
+    def as_json(self) -> Json:
+        data = write(self)
+        return {**data, "sentences": keys_in(data)}
+
+    @classmethod
+    def from_json(cls, data: object) -> Book:
+        """:raises ValueError: it is not a book."""
+        return read(cls, restored(data, data.get("sentences")) if isinstance(data, dict) else data)
+
+
+class Logbook:
+    """The book on the disk. Thread-safe.
+
+    :param cluster_id: returns the present cluster's id. The book of a former cluster counts as empty.
+    """
+
+    def __init__(self, path: Path, cluster_id: Callable[[], str]) -> None:
+        self._path, self._cluster_id = path, cluster_id
+        self._lock = threading.Lock()
+        self._book = Book("")
+        try:
+            self._book = Book.from_json(json.loads(path.read_bytes()))
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, RecursionError) as error:
+            log.warning("%s cannot be read; the other gateway's rehearsals replace it: %s", path, error)
+
+    @property
+    def book(self) -> Book:
+        book, cluster_id = self._book, self._cluster_id()
+        return book if book.cluster_id == cluster_id else Book(cluster_id)
+
+    def add(self, news: Book, durable: bool = False) -> None:
+        """Merge news into the book.
+
+        :param durable: refuse the news if the disk does. Otherwise it is kept in memory.
+        :raises RequestRefused: it cannot be written.
+        """
+        with self._lock:
+            before = self.book
+            book = before.merged(news)
+            if book == before:
+                return
+            try:
+                file_io.write(self._path, json.dumps(book.as_json()))
+            except OSError as error:
+                refused = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
+                if durable:
+                    raise RequestRefused(refused, Sentence("Check this gateway's disk.")) from error
+                log.warning("%s", refused)
+            self._book = book

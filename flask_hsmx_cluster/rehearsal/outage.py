@@ -1,0 +1,127 @@
+"""Joins two gateways' records of one address into the outage that a guest sees.
+
+Only the passive gateway can ask the virtual IP through the guests' network. So one gateway's record ends with the last
+answer before a failover, and the other gateway's begins with the first answer after it. Each is in its own boot time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from typing import Annotated
+
+from ..settings.values import Count, Text, between, max_length
+from .sheet import Method, Outage
+
+#: Spans of one record. Beyond that, the two with the shortest gap become one.
+MAX_SPANS = 32
+#: An address that has not answered for this long counts as silent, s.
+SILENT_S = 0.25
+Seconds = Annotated[float, between(-1e10, 1e10)]
+Duration = Annotated[float, between(0, 1e5)]
+
+
+@dataclass(frozen=True)
+class Span:
+    """A time in which every request was answered. It may have begun ``early_s`` sooner and ended ``late_s`` later."""
+
+    begin: Seconds
+    end: Seconds
+    early_s: Duration = 0.0
+    late_s: Duration = 0.0
+
+
+@dataclass(frozen=True)
+class Record:
+    """What one gateway saw of one address.
+
+    :param method: None if this gateway cannot ask it.
+    :param until: the time of its last turn.
+    """
+
+    address: Text
+    port: Text
+    method: Method | None = None
+    spans: Annotated[tuple[Span, ...], max_length(MAX_SPANS)] = ()
+    asked: Count = 0
+    unanswered: Count = 0
+    until: Seconds = 0.0
+
+    def answers(self) -> bool:
+        return bool(self.spans) and (self.unanswered <= 1 or self.until - self.spans[-1].end < SILENT_S)
+
+    def steady_s(self) -> float:
+        """Return how long the address has answered without a gap; 0 if it is silent now."""
+        return self.spans[-1].end - self.spans[-1].begin if self.spans and self.unanswered <= 1 else 0.0
+
+
+class Recorder:
+    """Builds a record from turns and answers."""
+
+    def __init__(self, record: Record) -> None:
+        self.record = record  # replaced as a whole, so other threads may read it
+        self._turns: deque[float] = deque(maxlen=2)
+
+    def turn(self, now: float, asked: bool) -> None:
+        """Note that a request was due, and whether it was sent."""
+        record, spans = self.record, self.record.spans
+        if spans and spans[-1].end >= record.until:
+            spans = (*spans[:-1], replace(spans[-1], late_s=now - spans[-1].end))
+        self._turns.append(now)
+        self.record = replace(record, spans=spans, until=now, asked=record.asked + asked,
+                              unanswered=record.unanswered + asked)  # fmt: skip
+
+    def answer(self, now: float) -> None:
+        spans = list(self.record.spans)
+        if spans and self.record.unanswered <= 1:
+            spans[-1] = replace(spans[-1], end=now, late_s=0.0)
+        else:
+            spans.append(Span(now, now, early_s=now - self._turns[0] if self._turns else 0.0))
+        if len(spans) > MAX_SPANS:
+            at = min(range(MAX_SPANS), key=lambda at: spans[at + 1].begin - spans[at].end)
+            spans[at : at + 2] = [replace(spans[at + 1], begin=spans[at].begin, early_s=spans[at].early_s)]
+        self.record = replace(self.record, spans=tuple(spans), unanswered=0)
+
+
+@dataclass(frozen=True)
+class Offset:
+    """The bounds of the other gateway's clock minus this gateway's, s. No message arrives before it is sent."""
+
+    low: float = float("-inf")
+    high: float = float("inf")
+
+    def after_incoming(self, arrived_minus_sent: float) -> Offset:
+        return replace(self, low=max(self.low, -arrived_minus_sent))
+
+    def after_outgoing(self, arrived_minus_sent: float) -> Offset:
+        return replace(self, high=min(self.high, arrived_minus_sent))
+
+    @property
+    def middle(self) -> float:
+        return (self.low + self.high) / 2
+
+    @property
+    def error(self) -> float:
+        return abs(self.high - self.low) / 2  # drift can make the bounds cross
+
+
+def outage(before: Record, after: Record, ahead_s: float, error_s: float) -> Outage:
+    """Return the longest gap from the last answer before a failover on.
+
+    :param ahead_s: how far the clock of ``after`` is ahead of that of ``before``, give or take ``error_s``.
+    """
+    if not before.spans or before.method is None or after.method is None:
+        return Outage(before.address, before.port)
+    last = before.spans[-1]
+    spans = [replace(last, end=last.end + ahead_s, late_s=last.late_s + error_s), *after.spans]
+    ended = after.answers()
+    if not ended:
+        spans.append(Span(after.until, after.until))
+    gap_s, resolution_s = max((then.begin - first.end, first.late_s + then.early_s) for first, then in pairwise(spans))
+    method: Method = "ping" if before.method == after.method == "ping" else "neighbour"
+    return Outage(before.address, before.port, method, _ms(gap_s), _ms(resolution_s), ended)
+
+
+def _ms(seconds: float) -> float:
+    return round(min(max(0.0, seconds), 1e5) * 1000, 1)

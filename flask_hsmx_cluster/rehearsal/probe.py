@@ -1,0 +1,204 @@
+"""Asks the virtual IPs through the guests' network during one failover, on a thread of its own.
+
+It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to ask
+when it hears the other gateway's announcement. Both gateways also send each other their clocks in Ethernet frames,
+which take a hundredth of the time of a request through the web app.
+"""
+
+from __future__ import annotations
+
+import secrets
+import select
+import socket
+import struct
+import threading
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from ..errors import NetworkError, cause_of
+from ..heartbeat.topology import shared_of, virtual_mac_of
+from ..linux.bpf import attach_filter
+from ..linux.clock import boot_time_s
+from ..linux.ping import EchoRequest, packets
+from ..linux.ports import Port
+from ..sentence import Sentence
+from ..settings.model import Settings
+from .outage import Record, Recorder
+from .sheet import MAX_ADDRESSES
+
+PING_INTERVAL_S = 0.002
+#: For all addresses together, s. A switch with ARP inspection shuts a port that sends much more.
+NEIGHBOUR_INTERVAL_S = 0.1
+CLOCK_INTERVAL_S = 0.02
+#: A prober ends automatically after this time, s: the gateway that started it may have died.
+MAX_S = 60.0
+_ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
+#: IEEE 802 local experimental EtherType 2. The frame holds a token and the sender's boot time.
+_ETH_CLOCK, _CLOCK = 0x88B6, struct.Struct("!Id")
+#: Offsets from the network header: ARP's sender, the tokens of echoes, the end of an advertised IPv6 address.
+_ARP_SENDER_AT, _ECHO_AT, _ECHO_6_AT, _ADVERTISED_AT = 14, 24, 44, 60
+_PACKETS_PER_TURN = 64
+
+
+@dataclass(frozen=True)
+class Target:
+    """An address, and how this gateway asks it. ``request`` is None if it cannot."""
+
+    record: Record
+    request: EchoRequest | None = None
+    peer_mac: bytes = b""
+
+
+def targets(
+    settings: Settings, ports: Sequence[Port], peer_macs: Mapping[str, str], unpinged: Collection[str]
+) -> list[Target]:
+    """Return the addresses to measure, in the same order on both gateways: virtual IPs, then guests' networks.
+
+    :param unpinged: addresses that do not answer pings.
+    """
+    shared, by_name, found = shared_of(settings), {port.name: port for port in ports}, []
+    not_own = {planned.address.ip for planned in shared}
+    wanted = {one.address.ip: one for one in shared if not one.alias and not one.address.is_link_local}
+    for ip, planned in list(wanted.items())[:MAX_ADDRESSES]:
+        port, peer_mac = by_name.get(planned.port), peer_macs.get(planned.port)
+        own = [held.interface.ip for held in port.addresses if held.interface.ip not in not_own] if port else []
+        near = [one for one in own if one in planned.address.network]
+        near += [one for one in own if one.version == ip.version == 6 and one.is_link_local]
+        if port is None or peer_mac is None or (ip.version == 6 and not near):
+            found.append(Target(Record(str(ip), planned.port)))
+            continue
+        pings = bool(near) and str(ip) not in unpinged
+        mac = virtual_mac_of(settings, port.name) if planned.virtual_mac else peer_mac
+        source = near[0].packed if near else bytes(4)  # an ARP probe needs no own address
+        request = EchoRequest(port.name, source, _packed(port.mac), ip.packed, _packed(mac))
+        found.append(Target(Record(str(ip), port.name, "ping" if pings else "neighbour"), request, _packed(peer_mac)))
+    return found
+
+
+def _packed(mac: str) -> bytes:
+    return bytes.fromhex(mac.replace(":", ""))
+
+
+class _Asker:
+    """Asks one address while the other gateway holds it."""
+
+    def __init__(self, record: Record, request: EchoRequest, token: int, active: bool, neighbours: int) -> None:
+        self.recorder, self.request = Recorder(record), request
+        self._pings = record.method == "ping"
+        self._interval_s = PING_INTERVAL_S if self._pings else NEIGHBOUR_INTERVAL_S * neighbours
+        self.ethertype, self.packet = next(packets(request, token, insist=not self._pings))
+        self._was_active, self.asks = active, not active
+        self.due = 0.0
+
+    def turn(self, now: float) -> None:
+        self.recorder.turn(now, self.asks)
+        self.due = now + (self._interval_s if self.asks else PING_INTERVAL_S)
+
+    def on_claim(self, now: float, own: bool) -> None:
+        """Take an ARP packet or a neighbour advertisement in which a gateway uses the address."""
+        if own:
+            self.asks &= self._was_active
+            return
+        if self._was_active and not self.asks:
+            self.asks, self.due = True, now
+        if self.asks and not self._pings:
+            self.recorder.answer(now)
+
+    def on_echo(self, now: float) -> None:
+        if self._pings:
+            self.recorder.answer(now)
+
+
+class Prober:
+    """Probes from its creation until :meth:`stop`.
+
+    :param token: marks the clock frames; the same on both gateways.
+    :param active: this gateway holds the addresses now.
+    :ivar delay_s: the least arrival time minus sending time of the other gateway's clock frames.
+    :raises NetworkError: there is no packet socket.
+    """
+
+    def __init__(self, wanted: Sequence[Target], token: int, active: bool) -> None:
+        self._targets, self._token, self._echo = wanted, token, 1 + secrets.randbelow(2**32 - 1)
+        neighbours = sum(target.record.method == "neighbour" for target in wanted)
+        self._askers = {
+            (target.request.port, target.request.target):
+                _Asker(target.record, target.request, self._echo, active, neighbours)
+            for target in wanted if target.request
+        }  # fmt: skip
+        self.delay_s: float | None = None
+        self._stopped = threading.Event()
+        if self._askers:
+            self._socket = self._open()
+            threading.Thread(target=self._run, name="rehearsal probe", daemon=True).start()
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def records(self) -> list[Record]:
+        askers = iter(self._askers.values())
+        return [next(askers).recorder.record if target.request else target.record for target in self._targets]
+
+    def _open(self) -> socket.socket:
+        addresses = [address for _port, address in self._askers]
+        # In ascending order: a load beyond the end of a packet drops it.
+        words = sorted([(0, self._token), (_ECHO_AT, self._echo), (_ECHO_6_AT, self._echo), *(
+            (_ARP_SENDER_AT if len(address) == 4 else _ADVERTISED_AT, int.from_bytes(address[-4:]))
+            for address in addresses)])  # fmt: skip
+        program = [line for at, word in words for line in ((0x20, 0, 0, at), (0x15, 0, 1, word), (0x06, 0, 0, 64))]
+        try:
+            opened = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
+            attach_filter(opened, [*program, (0x06, 0, 0, 0)])
+        except OSError as error:
+            raise NetworkError(Sentence("The outage cannot be measured: %(cause)s.", cause=cause_of(error)),
+                               Sentence("The agent needs CAP_NET_RAW.")) from error
+        return opened
+
+    def _run(self) -> None:
+        ends, clock_due = boot_time_s() + MAX_S, 0.0
+        peers = {(target.record.port, target.peer_mac) for target in self._targets if target.request}
+        with self._socket:
+            readable = select.poll()
+            readable.register(self._socket, select.POLLIN)
+            while not self._stopped.is_set() and boot_time_s() < ends:
+                self._receive()
+                for asker in self._askers.values():
+                    if (now := boot_time_s()) >= asker.due:
+                        asker.turn(now)
+                        if asker.asks:
+                            self._send(asker.request.port, asker.request.target_mac, asker.ethertype, asker.packet)
+                if boot_time_s() >= clock_due:
+                    clock_due = boot_time_s() + CLOCK_INTERVAL_S
+                    for port, mac in peers:
+                        self._send(port, mac, _ETH_CLOCK, _CLOCK.pack(self._token, boot_time_s()))
+                due = min(clock_due, *(asker.due for asker in self._askers.values()))
+                readable.poll(max(0.0, due - boot_time_s()) * 1000)
+
+    def _send(self, port: str, mac: bytes, ethertype: int, packet: bytes) -> None:
+        with suppress(OSError):  # an interface that is down gives no answer
+            self._socket.sendto(packet, (port, ethertype, 0, 0, mac))
+
+    def _receive(self) -> None:
+        with suppress(OSError):
+            for _ in range(_PACKETS_PER_TURN):
+                packet, (port, ethertype, kind, *_rest) = self._socket.recvfrom(64)
+                self._take(packet, port, ethertype, kind == socket.PACKET_OUTGOING, boot_time_s())
+
+    def _take(self, packet: bytes, port: str, ethertype: int, own: bool, now: float) -> None:
+        claimed = echoed = b""
+        if ethertype == _ETH_CLOCK and len(packet) >= _CLOCK.size and not own:
+            token, sent = _CLOCK.unpack_from(packet)
+            if token == self._token and 0 <= sent < 1e10:
+                self.delay_s = now - sent if self.delay_s is None else min(self.delay_s, now - sent)
+        elif ethertype == _ETH_ARP:
+            claimed = packet[14:18]
+        elif ethertype == _ETH_IPV4 and packet[9:10] + packet[20:21] == b"\x01\x00":
+            echoed = packet[12:16]
+        elif ethertype == _ETH_IPV6 and packet[6:7] == b"\x3a":
+            claimed = packet[48:64] if packet[40:41] == b"\x88" else b""
+            echoed = packet[8:24] if packet[40:41] == b"\x81" else b""
+        if asker := self._askers.get((port, claimed)):
+            asker.on_claim(now, own)
+        elif not own and (asker := self._askers.get((port, echoed))):
+            asker.on_echo(now)

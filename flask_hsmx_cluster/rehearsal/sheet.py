@@ -1,0 +1,130 @@
+"""The sheet of a rehearsal, as it is stored, sent to the other gateway and shown. The hints bound every field."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Annotated, Literal, get_args
+
+from ..settings.values import Constraint, Count, Json, Text, between, matches, max_length, write
+
+#: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
+MAX_ADDRESSES, MAX_SERVICES, MAX_TABLES, MAX_TEXT = 8, 40, 10, 400
+SHEET_ID = "[0-9a-f]{8}"
+
+
+def _is_time(text: str) -> bool:
+    try:
+        return len(text) <= 40 and (when := datetime.fromisoformat(text)).tzinfo is not None and 1 < when.year < 9999
+    except ValueError:
+        return False
+
+
+Time = Annotated[str, Constraint(_is_time, "a time with its zone")]
+SheetId = Annotated[str, matches(SHEET_ID)]
+Words = Annotated[str, max_length(MAX_TEXT)]
+Milliseconds = Annotated[float, between(0, 1e9)]
+Rows = Annotated[int, between(0, 2**62)]
+Step = Literal["check", "failover", "services", "data", "failback"]
+STEPS: tuple[Step, ...] = get_args(Step)
+Result = Literal["running", "passed", "failed", "stopped"]
+#: How an address is asked. ``neighbour`` is ARP or neighbour discovery.
+Method = Literal["ping", "neighbour"]
+
+
+@dataclass(frozen=True)
+class Outage:
+    """The longest time without an answer from one address.
+
+    :param method: None if it was not measured.
+    :param resolution_ms: how far the true outage may differ: the pauses between requests, and the clocks.
+    :param ended: False if the address still gave no answer when the measurement ended.
+    """
+
+    address: Text
+    port: Text
+    method: Method | None = None
+    ms: Milliseconds | None = None
+    resolution_ms: Milliseconds | None = None
+    ended: bool = True
+
+
+@dataclass(frozen=True)
+class Move:
+    """A failover to the gateway named ``to``. ``took_ms`` is the agents' own figure."""
+
+    to: Text
+    took_ms: Milliseconds
+    outages: Annotated[tuple[Outage, ...], max_length(MAX_ADDRESSES)] = ()
+
+
+@dataclass(frozen=True)
+class Service:
+    """Something that follows the role, on a gateway that has just become active."""
+
+    gateway: Text
+    kind: Literal["service", "check", "guest_check", "hook", "pppoe"]
+    name: Text
+    state: Literal["good", "bad", "pending"]
+    problem: Words = ""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The comparison of the shared data.
+
+    :param unsettled: rows that were written whenever they were read.
+    """
+
+    equal: bool
+    tables: Count
+    rows: Rows
+    unsettled: Rows = 0
+    differing: Annotated[tuple[Words, ...], max_length(MAX_TABLES)] = ()
+
+
+@dataclass(frozen=True)
+class Sheet:
+    """One rehearsal. The gateway that is active at its beginning conducts it.
+
+    :param number: counts the rehearsals, so that their order does not depend on a clock.
+    :param conductor: that gateway's node id; ``first`` is its name, and ``second`` the other gateway's.
+    :param by: who began it, or who allowed the weekly window; empty if the host names no user.
+    :param revision: the higher one of two copies is the newer one.
+    :param step: the step that is under way, or the last one.
+    :param failed_step: the step at which it failed or was stopped.
+    :param data: None if the data was not compared; ``shared`` says whether there is any.
+    :param active: the name of the active gateway at the end; empty if it is not known.
+    """
+
+    id: SheetId
+    number: Count
+    began_at: Time
+    conductor: Text
+    first: Text
+    second: Text
+    by: Text
+    weekly: bool
+    fail_back: bool
+    shared: bool
+    revision: Count = 0
+    result: Result = "running"
+    step: Step = "check"
+    failed_step: Step | None = None
+    cause: Words = ""
+    remedy: Words = ""
+    moves: Annotated[tuple[Move, ...], max_length(2)] = ()
+    services: Annotated[tuple[Service, ...], max_length(MAX_SERVICES)] = ()
+    data: Comparison | None = None
+    active: Text = ""
+    ended_at: Time | None = None
+
+    def longest(self) -> Outage | None:
+        """Return the longest measured outage."""
+        measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
+        return max(measured, key=lambda outage: outage.ms or 0, default=None)
+
+    def as_dict(self) -> Json:
+        """Return the sheet as the verbs show it."""
+        longest = self.longest()
+        return {**write(self), "longest_outage_ms": longest and longest.ms}

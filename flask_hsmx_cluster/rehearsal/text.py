@@ -1,0 +1,177 @@
+"""Rehearsals in words, for the pages and the command line."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from ..settings.values import Json
+from ..translate import format_time, local_time, ngettext, number
+from ..translate import gettext as _
+from .sheet import STEPS
+from .window import DAYS
+
+_SIGNS = {"ok": "✓", "bad": "✕", "warn": "!", "info": "…", "plain": "–"}
+
+
+class Line(NamedTuple):
+    """A statement. ``kind`` is ``ok``, ``bad``, ``warn``, ``info`` or ``plain``."""
+
+    kind: str
+    text: str
+    note: str = ""
+
+    @property
+    def sign(self) -> str:
+        return _SIGNS[self.kind]
+
+
+def result(sheet: Json) -> Line:
+    return {
+        "running": Line("info", _("Under way")), "passed": Line("ok", _("Passed")),
+        "failed": Line("bad", _("Failed")), "stopped": Line("plain", _("Stopped")),
+    }[sheet["result"]]  # fmt: skip
+
+
+def headline(sheet: Json) -> str:
+    return {
+        "running": _("Rehearsal %(number)s is under way", number=sheet["number"]),
+        "passed": _("Rehearsal %(number)s passed", number=sheet["number"]),
+        "failed": _("Rehearsal %(number)s failed", number=sheet["number"]),
+        "stopped": _("Rehearsal %(number)s was stopped", number=sheet["number"]),
+    }[sheet["result"]]
+
+
+def who(sheet: Json) -> str:
+    if sheet["weekly"]:
+        return _("Weekly, allowed by %(name)s", name=sheet["by"]) if sheet["by"] else _("Weekly")
+    return sheet["by"] or _("An administrator")
+
+
+def milliseconds(value: float | None) -> str:
+    if value is None:
+        return "–"
+    if value >= 10_000:
+        return _("%(number)s s", number=number(value / 1000, 1))
+    return _("%(number)s ms", number=number(value, 1 if value < 100 else 0))
+
+
+def outage(found: Json) -> Line:
+    """Return the outage of one address, and how it was measured."""
+    if found["ms"] is None:
+        return Line("plain", _("Not measured"), _("The passive gateway cannot ask this address."))
+    resolution = milliseconds(found["resolution_ms"])
+    if found["method"] == "ping":
+        how = _("By ping, resolution %(time)s", time=resolution)
+    else:
+        how = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
+    if not found["ended"]:
+        return Line("bad", _("More than %(time)s", time=milliseconds(found["ms"])), how)
+    return Line("ok", milliseconds(found["ms"]), how)
+
+
+def _missing(sheet: Json, text: str) -> Line:
+    return Line("plain", "…" if sheet["result"] == "running" else text)
+
+
+def longest_outage(sheet: Json) -> Line:
+    measured = [found for move in sheet["moves"] for found in move["outages"] if found["ms"] is not None]
+    return outage(max(measured, key=lambda found: found["ms"])) if measured else _missing(sheet, _("Not measured"))
+
+
+def services(sheet: Json) -> Line:
+    rows = sheet["services"]
+    if not rows:
+        if _state(sheet, "services") != "done":
+            return _missing(sheet, _("Not checked"))
+        return Line("plain", _("None"), _("No service or check follows the role."))
+    good = sum(row["state"] == "good" for row in rows)
+    if good == len(rows):
+        return Line("ok", _("All work"), ngettext("%(n)s check passed", "%(n)s checks passed", good))
+    kind = "plain" if sheet["result"] == "stopped" else "bad"
+    return Line(kind, _("%(good)s of %(all)s work", good=good, all=len(rows)))
+
+
+def service(row: Json) -> Line:
+    if row["state"] == "good":
+        return Line("ok", _("Works"))
+    return Line("bad", _("Failed") if row["state"] == "bad" else _("Not ready in time"), _(row["problem"]))
+
+
+def service_kind(row: Json) -> str:
+    return {"service": _("Service"), "check": _("Health check"), "guest_check": _("Guest check"), "hook": _("Hook"),
+            "pppoe": "PPPoE"}[row["kind"]]  # fmt: skip
+
+
+def data(sheet: Json) -> Line:
+    found = sheet["data"]
+    if not sheet["shared"]:
+        return Line("plain", _("Not shared"))
+    if found is None:
+        return _missing(sheet, _("Not compared"))
+    if not found["equal"]:
+        return Line("bad", _("Differs"), ", ".join(found["differing"]))
+    note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(found["tables"]), rows=number(found["rows"]))
+    if found["unsettled"]:
+        note = _("Tables: %(tables)s, rows: %(rows)s, changing too fast to compare: %(unsettled)s",
+                 tables=number(found["tables"]), rows=number(found["rows"]), unsettled=number(found["unsettled"]))
+    return Line("ok", _("Equal"), note)
+
+
+def figures(sheet: Json) -> list[tuple[str, Line]]:
+    """Return the three results of a sheet, with their labels."""
+    return [(_("Longest outage"), longest_outage(sheet)), (_("Services"), services(sheet)), (_("Data"), data(sheet))]
+
+
+def step_titles(plan: Json) -> dict[str, str]:
+    """Return the titles of the steps, for a sheet or for the plan of the next rehearsal."""
+    titles = {
+        "check": _("Check that a failover would work"),
+        "failover": _("Fail over to %(name)s and measure the outage", name=plan["second"]),
+        "services": _("Check the services on %(name)s", name=plan["second"]),
+        "data": _("Compare the data of both gateways"),
+        "failback": _("Fail back to %(name)s and measure again", name=plan["first"]),
+    }
+    return {step: title for step, title in titles.items() if step != "data" or plan["shared"]}
+
+
+def steps(sheet: Json) -> list[tuple[str, Line]]:
+    """Return the state of each step (``done``, ``now``, ``next``, ``failed``, ``skipped``) and its line."""
+    marks = {
+        "done": ("ok", _("done")), "now": ("info", _("under way")), "next": ("plain", ""),
+        "failed": ("bad", _("failed")), "skipped": ("plain", _("skipped")),
+    }  # fmt: skip
+    titles = step_titles(sheet)
+    if sheet["step"] == "failback" and sheet["failed_step"] not in (None, "failback"):
+        titles["failback"] = _("Give the role back to %(name)s", name=sheet["first"])
+    elif not sheet["fail_back"]:
+        del titles["failback"]
+    return [(state := _state(sheet, step), Line(marks[state][0], title, marks[state][1]))
+            for step, title in titles.items()]  # fmt: skip
+
+
+def _state(sheet: Json, step: str) -> str:
+    running, failed = sheet["result"] == "running", sheet["failed_step"]
+    if step == failed:
+        return "failed" if sheet["cause"] else "skipped"
+    if step == sheet["step"]:
+        return "now" if running else "failed" if failed and sheet["active"] != sheet["first"] else "done"
+    if STEPS.index(step) < STEPS.index(failed or sheet["step"]):
+        return "done"
+    return "next" if running and not failed else "skipped"
+
+
+def day_name(day: str) -> str:
+    now = local_time(datetime.now(UTC)).replace(hour=12)
+    return format_time(now + timedelta(days=DAYS.index(day) - now.weekday()), "weekday")
+
+
+def window(found: Json) -> str:
+    values = {"day": day_name(found["day"]), "time": found["time"], "zone": found["zone"]}
+    if found["fail_back"]:
+        return _("Every %(day)s at %(time)s (%(zone)s), with failback.", **values)
+    return _("Every %(day)s at %(time)s (%(zone)s), without failback.", **values)
+
+
+def undelivered() -> str:
+    return _("The other gateway does not have this change yet. It gets it automatically.")

@@ -1,0 +1,147 @@
+"""The page *Rehearsal*, and the sheet of each rehearsal. Both gateways serve the same pages."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+from zoneinfo import available_timezones
+
+from flask import Blueprint, abort, redirect, render_template, request, url_for
+from wtforms import BooleanField, Field, StringField, ValidationError
+
+from ..errors import ChecksFailed, RequestRefused
+from ..extension import state
+from ..translate import gettext as _
+from ..translate import zone_name
+from ..web import forms
+from ..web.access import needs
+from ..web.form_fields import ChoiceField, clean
+from ..web.page import Answer, call, demand, page, show_message
+from . import text as say
+from .sheet import SHEET_ID
+from .window import DAYS, TIME_OF_DAY, zone_of
+
+
+class WindowForm(forms.ClusterForm):
+    """The weekly window."""
+
+    day = ChoiceField(default="tuesday")
+    time = StringField(default="04:00", filters=[clean])
+    zone = StringField(filters=[clean])
+    fail_back = BooleanField(default=True)
+
+    def validate_day(self, field: Field) -> None:
+        if field.data not in DAYS:
+            raise ValidationError(_("Choose a day."))
+
+    def validate_time(self, field: Field) -> None:
+        if not re.fullmatch(TIME_OF_DAY, field.data):
+            raise ValidationError(_("Enter a time such as 04:00."))
+
+    def validate_zone(self, field: Field) -> None:
+        try:
+            zone_of(field.data)
+        except RequestRefused as error:
+            raise ValidationError(_(error.remedy)) from None
+
+
+def register(blueprint: Blueprint) -> None:
+    """Add the pages and their actions."""
+    for path, view, method in (
+        ("", rehearsal, "GET"),
+        ("/begin", rehearsal_begin, "POST"),
+        ("/stop", rehearsal_stop, "POST"),
+        ("/dismiss", rehearsal_dismiss, "POST"),
+        ("/window", rehearsal_window, "GET"),
+        ("/window", rehearsal_allow, "POST"),
+        ("/window/off", rehearsal_disallow, "POST"),
+        ("/sheets/<sheet_id>", rehearsal_sheet, "GET"),
+        ("/sheets/<sheet_id>/live", rehearsal_live, "GET"),
+    ):
+        blueprint.add_url_rule(f"/rehearsal{path}", view.__name__, view, methods=[method])
+
+
+@needs("view")
+def rehearsal() -> Answer:
+    """Show whether a rehearsal can begin, the weekly window, and the sheets."""
+    return page("rehearsal", overview=call("rehearsal"), say=say)
+
+
+@needs("view")
+def rehearsal_sheet(sheet_id: str) -> Answer:
+    """Show a sheet, or the progress of its rehearsal."""
+    return page("rehearsal_sheet", **_sheet(sheet_id))
+
+
+@needs("view")
+def rehearsal_live(sheet_id: str) -> Answer:
+    """Return the part of the sheet that refreshes automatically."""
+    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_sheet(sheet_id))
+
+
+def _sheet(sheet_id: str) -> dict[str, Any]:
+    if not re.fullmatch(SHEET_ID, sheet_id):
+        abort(404)
+    return {"sheet": call("rehearsal_sheet", id=sheet_id), "say": say, "may": state().allows("administer")}
+
+
+@needs("administer")
+def rehearsal_begin() -> Answer:
+    """Begin a rehearsal. The agent answers before the virtual IP moves."""
+    demand(forms.ActionForm())
+    try:
+        sheet = call("rehearsal_begin", fail_back="fail_back" in request.form)
+    except ChecksFailed as error:
+        show_message(_(error.message), "bad")
+        return redirect(url_for(".rehearsal"), 303)
+    return redirect(url_for(".rehearsal_sheet", sheet_id=sheet["id"]), 303)
+
+
+@needs("administer")
+def rehearsal_stop() -> Answer:
+    """Stop the rehearsal that is under way."""
+    demand(forms.ActionForm())
+    return redirect(url_for(".rehearsal_sheet", sheet_id=call("rehearsal_stop")["id"]), 303)
+
+
+@needs("administer")
+def rehearsal_dismiss() -> Answer:
+    """End the alarm of a failed rehearsal."""
+    demand(forms.ActionForm())
+    return _done(call("rehearsal_dismiss"), _("The alarm is dismissed. The sheet is kept."))
+
+
+@needs("administer")
+def rehearsal_window() -> Answer:
+    """Show the form of the weekly window."""
+    window = call("rehearsal")["window"]
+    return _window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
+
+
+@needs("administer")
+def rehearsal_allow() -> Answer:
+    """Allow a rehearsal each week."""
+    form = WindowForm()
+    if not form.validate_on_submit():
+        return _window_page(form), 422
+    wish = {name: form[name].data for name in ("day", "time", "zone", "fail_back")}
+    return _done(call("rehearsal_allow", **wish), _("The weekly rehearsal is allowed."))
+
+
+def _window_page(form: WindowForm) -> str:
+    form.day.choices = [(day, say.day_name(day)) for day in DAYS]
+    return page("rehearsal_window", form=form, zones=sorted(available_timezones()))
+
+
+@needs("administer")
+def rehearsal_disallow() -> Answer:
+    """Withdraw the weekly window."""
+    demand(forms.ActionForm())
+    return _done(call("rehearsal_disallow"), _("The weekly rehearsal is switched off."))
+
+
+def _done(answer: dict[str, Any], text: str) -> Answer:
+    show_message(text)
+    if not answer["delivered"]:
+        show_message(say.undelivered(), "warn")
+    return redirect(url_for(".rehearsal"), 303)

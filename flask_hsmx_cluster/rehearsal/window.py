@@ -1,0 +1,64 @@
+"""The weekly window in which a rehearsal may begin automatically."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime, time, timedelta
+from typing import Annotated
+from zoneinfo import ZoneInfo
+
+from ..errors import RequestRefused
+from ..sentence import Sentence
+from ..settings.values import Text, matches, one_of
+from .sheet import Time
+
+DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+TIME_OF_DAY = "([01][0-9]|2[0-3]):[0-5][0-9]"
+MAX_ZONE = 64
+LENGTH = timedelta(hours=1)
+#: A window waits for a cluster that is not ready until only this much of it is left. Then the rehearsal fails.
+LAST_CHANCE = timedelta(minutes=5)
+
+
+def zone_of(name: str) -> ZoneInfo:
+    """Return a time zone by its IANA name.
+
+    :raises RequestRefused: this gateway does not know it.
+    """
+    try:
+        return ZoneInfo(name[:MAX_ZONE])
+    except (KeyError, ValueError, OSError):
+        raise RequestRefused(Sentence("This gateway does not know the time zone %(zone)s.", zone=name),
+                             Sentence("Enter a name such as Europe/Brussels, or install the package tzdata.")) from None
+
+
+@dataclass(frozen=True)
+class Window:
+    """One hour each week.
+
+    :param by: who allowed it; empty if the host names no user.
+    """
+
+    day: Annotated[str, one_of(*DAYS)]
+    time: Annotated[str, matches(TIME_OF_DAY)]
+    zone: Text
+    fail_back: bool
+    by: Text
+    allowed_at: Time
+
+    def opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
+        """Return when the next unused window opens, in UTC. That is in the past while it is open.
+
+        A time that a change to summer time skips opens an hour later, and one that occurs twice opens the first time.
+
+        :param used: the openings that have had their rehearsal, ISO 8601.
+        :raises RequestRefused: this gateway does not know the zone.
+        """
+        zone = zone_of(self.zone)
+        today = now.astimezone(zone).date()
+        day = today - timedelta(days=7 + (today.weekday() - DAYS.index(self.day)) % 7)
+        while True:
+            opens = datetime.combine(day, time.fromisoformat(self.time), zone).astimezone(UTC)
+            if now < opens + LENGTH and opens.isoformat() not in used:
+                return opens
+            day += timedelta(days=7)
