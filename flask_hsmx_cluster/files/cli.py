@@ -10,7 +10,7 @@ from ..cli.base import call, cluster, command, print_json, say
 from . import text as files_words
 
 
-@cluster.group("files")
+@cluster.group("files", short_help="Show and control file replication.")
 def files_group() -> None:
     """Show and control file replication."""
 

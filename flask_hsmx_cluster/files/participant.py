@@ -18,7 +18,7 @@ from ..services.participant import Transition
 WAITED_S = 0.45
 #: Timeout before the addresses are set, s. Guests are offline, and their logins are loaded next.
 BRIEFLY_S = 0.1
-#: So much of a hand-over's time is left for conntrackd, s. If the addresses go before its step, connections break.
+#: So much of a handover's time is left for conntrackd, s. If the addresses go before its step, connections break.
 LEFT_S = 0.25
 
 

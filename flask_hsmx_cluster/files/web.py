@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from flask import Blueprint, flash, redirect, url_for
+from flask import Blueprint, redirect, url_for
 
 from ..translate import gettext as _
 from ..translate import number
 from ..web import forms
 from ..web.access import needs
-from ..web.page import FLASH, Answer, call, demand, page
+from ..web.page import Answer, call, demand, page, show_message
 
 
 def register(blueprint: Blueprint) -> None:
@@ -29,7 +29,7 @@ def sync_files() -> Answer:
     """Start a full pass over the files."""
     demand(forms.ActionForm())
     call("files_sync")
-    flash(_("All files are being compared now."), FLASH)
+    show_message(_("All files are being compared now."), "info")
     return redirect(url_for(".files"), 303)
 
 
@@ -38,5 +38,5 @@ def allow_deletions(name: str) -> Answer:
     """Approve pending deletions."""
     demand(forms.ActionForm())
     answer = call("files_allow", tree=name)
-    flash(_("Deletions approved: %(n)s.", n=number(answer["allowed"])), FLASH)
+    show_message(_("Deletions approved: %(n)s.", n=number(answer["allowed"])))
     return redirect(url_for(".files"), 303)

@@ -13,7 +13,7 @@ from ..extension import firewall as firewall_report
 from . import text as words
 
 
-@cluster.group("firewall")
+@cluster.group("firewall", short_help="Show and check firewall rules.")
 def firewall() -> None:
     """Show and check firewall rules."""
 

@@ -14,7 +14,7 @@ from . import config
 from .web import TARGETS, describe_state, describe_test, normalised
 
 
-@cluster.group("notify")
+@cluster.group("notify", short_help="Manage notification targets.")
 def notify_group() -> None:
     """Manage notification targets.
 

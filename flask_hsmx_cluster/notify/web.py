@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from flask import Blueprint, flash
+from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
@@ -18,7 +18,7 @@ from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean, number, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, call, demand
+from ..web.page import Answer, call, demand, show_message
 from . import config, rules
 
 TARGETS = NamedEntries(
@@ -115,7 +115,8 @@ def register(blueprint: Blueprint) -> None:
 def test_target(name: str) -> Answer:
     """Send a test message, and show the server's reply."""
     demand(RevisionForm())
-    flash(describe_test(name, call("notify_test", name=name)), FLASH)
+    answer = call("notify_test", name=name)
+    show_message(describe_test(name, answer), "ok" if answer["delivered"] else "bad")
     return TargetsPage.to_list()
 
 

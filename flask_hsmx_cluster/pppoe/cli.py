@@ -14,7 +14,7 @@ from . import config
 from .web import CONNECTIONS, unknown_state
 
 
-@cluster.group("pppoe")
+@cluster.group("pppoe", short_help="Manage PPPoE connections.")
 def pppoe_group() -> None:
     """Manage PPPoE connections.
 

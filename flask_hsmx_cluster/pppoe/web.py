@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from flask import Blueprint, flash
+from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
@@ -15,7 +15,7 @@ from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import PortField, clean, number, parsed_by, trimmed
 from ..web.forms import RevisionForm
-from ..web.page import FLASH, Answer, call, demand, ports
+from ..web.page import Answer, call, demand, ports, show_message
 from . import config
 
 CONNECTIONS = NamedEntries(
@@ -81,8 +81,10 @@ def command_pppoe(name: str, wish: str) -> Answer:
     """Connect or disconnect."""
     demand(RevisionForm())
     call("pppoe", name=name, connect=wish == "connect")
-    flash(_("%(name)s is being dialled.", name=name) if wish == "connect"
-          else _("%(name)s is disconnected until you connect it or a failover occurs.", name=name), FLASH)
+    if wish == "connect":
+        show_message(_("%(name)s is being dialled.", name=name), "info")
+    else:
+        show_message(_("%(name)s is disconnected until you connect it or a failover occurs.", name=name))
     return PPPoEPage.to_list()
 
 

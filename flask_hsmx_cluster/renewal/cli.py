@@ -11,7 +11,7 @@ from ..settings.values import Json
 from . import text as words
 
 
-@cluster.group("renewal")
+@cluster.group("renewal", short_help="Renew certificates and upgrade gateways.")
 def renewal() -> None:
     """Renew certificates and upgrade gateways.
 

@@ -350,7 +350,7 @@ class RenewalManager(Manager):
             self._soon(JOB)
         return self.status()
 
-    # -- fail-over --------------------------------------------------------------------------------------------
+    # -- failover --------------------------------------------------------------------------------------------
 
     def demand_safe(self) -> None:
         """Refuse a requested failover during a renewal unless the peer passes the checks.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from flask import Blueprint, flash, redirect, render_template, request, url_for
+from flask import Blueprint, redirect, render_template, request, url_for
 
 from ..extension import state
 from ..text import status as words
 from ..translate import gettext as _
 from ..web import forms
 from ..web.access import needs
-from ..web.page import FLASH, Answer, call, demand, page
+from ..web.page import Answer, call, demand, page, show_message
 from . import text as renewal_words
 
 
@@ -51,7 +51,7 @@ def renewal_look() -> Answer:
     """Make both gateways probe their certificates now."""
     demand(forms.ActionForm())
     call("renewal_look")
-    flash(_("Both certificates have been checked."), FLASH)
+    show_message(_("Both certificates have been checked."), "info")
     return redirect(url_for(".renewal"), 303)
 
 
@@ -68,13 +68,13 @@ def renewal_end() -> Answer:
     """End the renewal that is under way."""
     demand(forms.ActionForm())
     call("renewal_end")
-    flash(_("The renewal has ended. Nothing else was changed."), FLASH)
+    show_message(_("The renewal has ended. Nothing else was changed."))
     return redirect(url_for(".renewal"), 303)
 
 
 @needs("administer")
 def renewal_failover_page() -> Answer:
-    """Say what the fail-over will do."""
+    """Show what the failover will do."""
     return page("renewal_failover", status=call("status"))
 
 
@@ -83,6 +83,6 @@ def renewal_failover() -> Answer:
     """Fail over, and go on with the guide."""
     demand(forms.ActionForm())
     answer = call("failover")
-    flash(_("%(name)s is active now. It took %(time)s.", name=answer["to"],
-            time=words.milliseconds(answer["took_ms"])), FLASH)  # fmt: skip
+    show_message(_("%(name)s is active now. It took %(time)s.", name=answer["to"],
+                   time=words.milliseconds(answer["took_ms"])))  # fmt: skip
     return redirect(url_for(".renewal"), 303)

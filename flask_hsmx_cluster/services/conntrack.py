@@ -151,7 +151,7 @@ class ConnectionTracking:
     def before_active(self) -> None:
         """Begin to commit; the addresses do not wait for it."""
         again, self._active = self._active, True
-        if again:  # a hand-over has failed: all connections are in this kernel
+        if again:  # a handover has failed: all connections are in this kernel
             return
         if self._running():
             self._committing = threading.Thread(target=self._take, name="commit")

@@ -17,7 +17,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, restored
 from .config import RUNNER_FD, Argv, Hook, stated_hook
 from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
@@ -137,7 +137,8 @@ class Runner:
         finally:
             waiting.pop(this, None)
         if error:
-            raise CommandFailed(f"{error}.", Sentence("See the agent's log (journalctl -u hsmx-cluster-agent)."))
+            raise CommandFailed(Sentence("%(text)s.", text=error),
+                                Sentence("See the agent's log (journalctl -u hsmx-cluster-agent)."))
 
     def _end(self) -> None:
         """Stop the runner and its children."""
@@ -188,13 +189,13 @@ def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
     """Pass a reply to its caller. A callable may have written garbage, or replied twice."""
     try:
         answer = json.loads(data)
-        asked, error = waiting.pop(answer["id"], None), str(answer["error"])
+        asked, error = waiting.pop(answer["id"], None), str(restored(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()
     if asked is not None:
-        asked.set_result("".join(filter(str.isprintable, error))[:300])
+        asked.set_result((error if error.isprintable() else "".join(filter(str.isprintable, error)))[:300])
 
 
 @dataclass

@@ -21,7 +21,7 @@ STATUS_INTERVAL_S = 3.0
 AGAIN_AFTER_S, MAX_AGAIN_S = 1.0, 60.0
 #: Uptime after which earlier failures are forgotten, s.
 STEADY_S = 30.0
-#: A program in the foreground is given this long to end in a hand-over, and when the agent is silent, s.
+#: A program in the foreground is given this long to end in a handover, and when the agent is silent, s.
 END_S, END_NOW_S = 0.4, 0.2
 
 UNKNOWN = float("-inf")

@@ -1,7 +1,7 @@
 """The interface of a participant: a component that starts and stops with the role.
 
 Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
-:meth:`Participant.after_active`. A hand-over on request: :meth:`Participant.before_passive`; last writes; addresses
+:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes; addresses
 go; :meth:`Participant.after_passive`. A gateway that becomes passive for any other reason has only the last step.
 
 Each participant has one thread, on which all its methods are called but two: :meth:`Participant.stop_now` and
@@ -35,7 +35,7 @@ class Participant(Protocol):
     """One thing that follows the role. Plug it in at :func:`.registry.participants`.
 
     A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again
-    (a hand-over that has failed is followed by before_active and after_active), and after_passive comes on a gateway
+    (a handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway
     that never was active, too.
     """
 
@@ -54,7 +54,7 @@ class Participant(Protocol):
         """The addresses are there and announced."""
 
     def before_passive(self) -> None:
-        """A hand-over on request: the addresses are still there, the other gateway waits. As quick as possible."""
+        """A handover on request: the addresses are still there, the other gateway waits. As quick as possible."""
 
     def after_passive(self) -> None:
         """The addresses are gone. Nothing that must run on one gateway only may be left. All do it at the same time."""

@@ -96,7 +96,7 @@ class Part:
 
     :param setup: goes to its ``configure``; must be JSON.
     :param before_active: it has something to do before the addresses come, and these are to wait for it.
-    :param before_passive: it has something to do before the addresses go in a hand-over, which is to wait for it.
+    :param before_passive: it has something to do before the addresses go in a handover, which is to wait for it.
     """
 
     setup: Mapping[str, Any]

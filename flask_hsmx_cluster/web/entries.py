@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from flask import Blueprint, flash, redirect, url_for
+from flask import Blueprint, redirect, url_for
 from wtforms import Field
 
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from ..sentence import joined
 from ..settings import model, rules
 from ..settings.fields import NamedEntries
 from ..settings.values import Json
 from ..translate import gettext as _
 from .access import needs
 from .forms import RevisionForm
-from .page import FLASH, Answer, call, demand, http_status, page, ports, say_saved
+from .page import Answer, call, demand, http_status, page, ports, say_saved, show_message
 
 
 class EntryForm(RevisionForm):
@@ -165,7 +166,7 @@ class EntryPage:
             return http_status(error)
         for warnings in form.findings.values():
             for warning in warnings:
-                flash(f"{warning.text} {warning.remedy}".strip(), FLASH)
+                show_message(_(joined([warning.text, warning.remedy])), "warn")
         say_saved(answer, len(wanted["nodes"]) > 1)
         return None
 
