@@ -77,16 +77,16 @@ def checked_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
         try:
             address = ip_address(text)
         except ValueError:
-            raise RequestRefused(Sentence("%(text)s is no IP address.", text=f"{text!r:.60}"),
-                                 "Give addresses of links.") from None
+            raise RequestRefused(Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
+                                 Sentence("Enter the addresses of the sync and backup links.")) from None
         scoped = isinstance(address, IPv6Address) and (address.scope_id is not None or address.ipv4_mapped is not None)
         if scoped or address.is_unspecified or address.is_multicast or address == IPv4Address("255.255.255.255"):
-            raise RequestRefused(Sentence("%(address)s is not the address of one machine.", address=address),
-                                 "Give addresses of links.")
+            raise RequestRefused(Sentence("%(address)s is not a unicast address.", address=address),
+                                 Sentence("Enter the addresses of the sync and backup links."))
         found[address] = None
         if len(found) > MAX_ADDRESSES:
-            raise RequestRefused(Sentence("More than %(limit)s addresses.", limit=MAX_ADDRESSES),
-                                 "Give the addresses of the two links.")
+            raise RequestRefused(Sentence("More than %(limit)s addresses were given.", limit=MAX_ADDRESSES),
+                                 Sentence("Enter the addresses of the sync and backup links."))
     return tuple(found)
 
 
@@ -97,8 +97,8 @@ def checked_database(name: str) -> str:
     """
     if not re.fullmatch(r"\w[\w .$-]*", name) or len(name.encode()) > 63:
         raise RequestRefused(
-            Sentence("The database's name %(name)s cannot be written into pg_hba.conf safely.", name=f"{name!r:.80}"),
-            "Give it a name of letters, digits, '_', '-' and '.'.",
+            Sentence("The database name %(name)s cannot be written to pg_hba.conf safely.", name=f"{name!r:.80}"),
+            Sentence("Use only letters, digits, '_', '-' and '.' in the name."),
         )
     return name
 
@@ -115,7 +115,8 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
     """
     allowed = checked_addresses(peer_addresses)
     if not allowed:
-        raise RequestRefused("No address of the other gateway is given.", "Give its addresses on the links.")
+        raise RequestRefused(Sentence("No address of the other gateway was given."),
+                             Sentence("Enter the addresses of the sync and backup links."))
     if password:
         set_password(connection, PEER_ROLE, password)
     write_access(connection, allowed)
@@ -128,14 +129,14 @@ def drop_access(connection: Connection) -> None:
     :raises DatabaseFailure: the server refused.
     """
     write_access(connection, ())
-    with failures("The other gateway's access cannot be dropped"):
+    with failures(Sentence("The other gateway's database access cannot be revoked")):
         if fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
             connection.execute(sql.SQL("ALTER ROLE {} PASSWORD NULL").format(sql.Identifier(PEER_ROLE)))
     _end_sessions(connection, ())
 
 
 def present_access(connection: Connection) -> tuple[Address, ...] | None:
-    """Return the addresses that the block lets in now; None if there is no block."""
+    """Return the addresses that the block admits; None if there is no block."""
     old = _hba(connection)[1]
     if _BEGIN not in old:
         return None
@@ -151,7 +152,7 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
     """
     database = checked_database(connection.info.dbname)
     rules = list(_rules(database, allowed))
-    with failures("pg_hba.conf cannot be changed"):
+    with failures(Sentence("pg_hba.conf cannot be changed")):
         connection.execute("SELECT pg_advisory_lock(%s)", (_LOCK,))
     try:
         path, old = _hba(connection)
@@ -162,14 +163,13 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
         if changed:
             if not block and (wrong := _error(connection)):
                 raise RequestRefused(Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
-                                     "Correct it, and try again.")
+                                     Sentence("Correct the file and try again."))
             write_file(connection, path, new)
         if wrong := _error(connection) or _difference(connection, rules):
             if changed:
                 write_file(connection, path, old)
-            raise DatabaseFailure(Sentence("PostgreSQL does not read pg_hba.conf as it was meant: %(wrong)s",
-                                           wrong=wrong),
-                                  "Nothing was changed. See the file.")
+            raise DatabaseFailure(Sentence("PostgreSQL does not read pg_hba.conf as intended: %(wrong)s", wrong=wrong),
+                                  Sentence("Nothing was changed. Check the file."))
         reload_configuration(connection)
         return changed
     finally:
@@ -206,7 +206,8 @@ def _hba(connection: Connection) -> tuple[str, bytes]:
     path = str(fetch_one(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
-        raise RequestRefused(Sentence("%(path)s does not exist.", path=path), "See PostgreSQL's setting hba_file.")
+        raise RequestRefused(Sentence("%(path)s does not exist.", path=path),
+                             Sentence("Check the PostgreSQL setting hba_file."))
     return path, content
 
 
@@ -218,34 +219,35 @@ def _split(content: bytes) -> tuple[list[bytes], bytes]:
         return [], content
     if len(begins) != 1 or len(ends) != 1 or ends < begins or any(line.strip() for line in lines[: begins[0]]):
         raise RequestRefused(
-            "The cluster's block in pg_hba.conf has been edited.",
-            "Remove every line between and including the two that begin with '# hsmx_cluster:', and prepare again.",
+            Sentence("The cluster's block in pg_hba.conf has been edited."),
+            Sentence("Remove the two lines that begin with '# hsmx_cluster:' and all lines between them. "
+                     "Then run `flask cluster database prepare` again."),
         )
     return lines[begins[0]: ends[0] + 1], b"\n".join(lines[ends[0] + 1:])
 
 
 def _error(connection: Connection) -> str:
-    with failures("pg_hba.conf cannot be checked"):
+    with failures(Sentence("pg_hba.conf cannot be checked")):
         row = connection.execute(
             "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number").fetchone()
-    return Sentence("line %(row)s: %(other_row)s", row=row[0], other_row=row[1]) if row else ""
+    return Sentence("line %(number)s: %(error)s", number=row[0], error=row[1]) if row else ""
 
 
 def _difference(connection: Connection, rules: Sequence[_Rule]) -> str:
     # Since PostgreSQL 16 lines may come from other files too.
     order = "rule_number" if connection.info.server_version >= 160000 else "line_number"
-    with failures("pg_hba.conf cannot be checked"):
+    with failures(Sentence("pg_hba.conf cannot be checked")):
         rows = connection.execute(
             "SELECT type, database, user_name, coalesce(address, ''), auth_method FROM pg_hba_file_rules "
             f"ORDER BY {order} LIMIT %s", (len(rules),)).fetchall()
     for rule, row in zip(rules, rows, strict=False):
         if row != (rule.kind, list(rule.databases), [rule.role], rule.address, rule.method):
-            return Sentence("%(line)s became %(row)s", line=repr(rule.line()), row=f"{row!r:.200}")
-    return "" if len(rows) == len(rules) else "lines are missing"
+            return Sentence("%(line)s was read as %(row)s", line=repr(rule.line()), row=f"{row!r:.200}")
+    return "" if len(rows) == len(rules) else Sentence("lines are missing")
 
 
 def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
-    with failures("Sessions of the other gateway cannot be ended"):
+    with failures(Sentence("The other gateway's database sessions cannot be ended")):
         connection.execute(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s "
             "AND (client_addr = ANY(%s::inet[])) IS NOT TRUE",
@@ -258,7 +260,7 @@ def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
 
 def set_password(connection: Connection, role: str, password: str) -> None:
     """Set a role's password. The server and its log only see the SCRAM verifier."""
-    with failures(f"The password of {role} cannot be set"), connection.transaction():
+    with failures(Sentence("The password of %(role)s cannot be set", role=role)), connection.transaction():
         connection.execute("SET LOCAL log_statement = 'none'")
         connection.execute("SET LOCAL log_min_duration_statement = -1")
         connection.execute("SET LOCAL log_min_error_statement = 'panic'")
@@ -274,7 +276,7 @@ def grant_shared(connection: Connection) -> None:
     position.
     """
     peer = sql.Identifier(PEER_ROLE)
-    with failures("The other gateway cannot be given the right to read"), connection.transaction():
+    with failures(Sentence("The other gateway cannot be granted read access")), connection.transaction():
         connection.execute(sql.SQL("DROP OWNED BY {}").format(peer))
         _grant_connect(connection, PEER_ROLE)
         tables = shared_tables(connection, PUBLICATIONS).values()
@@ -304,7 +306,7 @@ def give_to_apply_role(connection: Connection, subscription: str) -> None:
     :raises DatabaseFailure: the role does not exist.
     """
     role = sql.Identifier(APPLY_ROLE)
-    with failures("The subscription cannot be given to the role that applies"):
+    with failures(Sentence("The subscription cannot be transferred to the role %(role)s", role=APPLY_ROLE)):
         grant_apply(connection)
         connection.execute(sql.SQL("ALTER ROLE {} SUPERUSER").format(role))
         connection.execute(sql.SQL("ALTER SUBSCRIPTION {} OWNER TO {}").format(sql.Identifier(subscription), role))
@@ -397,5 +399,6 @@ def _one_certificate(pem: str) -> bytes:
             raise ValueError("too large")
         (certificate,) = x509.load_pem_x509_certificates(pem.encode())
     except ValueError:
-        raise RequestRefused("The other gateway's certificate cannot be read.", "Pair the gateways anew.") from None
+        raise RequestRefused(Sentence("The other gateway's certificate cannot be read."),
+                             Sentence("Pair the gateways again.")) from None
     return certificate.public_bytes(Encoding.PEM)

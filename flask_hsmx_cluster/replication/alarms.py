@@ -12,23 +12,25 @@ from ..agent.workers import ReplicatorProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import RequestRefused
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import preflight
 from .scope import Scope
 
-#: The replicator's checks may take this long; the other gateway's database is asked meanwhile, s.
+#: Timeout of the replicator's checks, which also query the peer's database, s.
 CHECK_TIMEOUT_S = 20.0
 POLL_S = 0.1
-#: A gateway that cannot begin to follow is an alarm after this, s: one attempt may meet a restart.
+#: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
 FOLLOW_ALARM_S = 5.0
-#: A replicator or a server that is started again answers before that, s.
+#: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
 PROBLEM_ALARM_S = 5.0
-#: An apply worker that is gone is started again by PostgreSQL long before this, s.
+#: Delay of the alarm that an apply worker is missing, s. PostgreSQL restarts it much sooner.
 GONE_S = 3.0
-#: ... and one that has had no error for this long is well again, s.
+#: An apply worker has recovered after this time without an error, s.
 CALM_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
 WHY_INTERVAL_S = 3.0
+_AFTER_UPGRADE = Sentence("Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
+                          "gateways share are still replicated.")
 
 
 class ApplyWatch:
@@ -49,7 +51,7 @@ class ApplyWatch:
         return self._rises > 0
 
     def look(self, streams: Iterable[Mapping[str, Any]], now: float, expected: bool) -> bool:
-        """Take note of the streams, and return whether they have stopped.
+        """Record the state of the streams, and return whether they have stopped.
 
         :param now: s, monotonic.
         :param expected: the other gateway is active and heard, and no copy or rejoin is under way.
@@ -74,7 +76,7 @@ class ApplyWatch:
 
 @dataclass(frozen=True)
 class _Trouble:
-    """Why this gateway could not begin to follow, since when (boot time, s)."""
+    """Why replication could not start, and since when (boot time, s)."""
 
     error: str
     remedy: str
@@ -115,7 +117,7 @@ class DataChecks:
             if found["number"] >= number:
                 return found
             time.sleep(POLL_S)
-        raise RequestRefused("The checks of the database take too long.", "They are tried again by themselves.")
+        raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
     def seen(self, shown: dict[str, Any], role: str, peer_active: bool) -> None:
         """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
@@ -141,17 +143,15 @@ class DataChecks:
         own, peer = self._names()
         found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
         self._differ = None if found is None else Alarm("scopes_differ", "critical", found.text,
-                                                        Sentence("%(older)s Restart its agent then. `flask cluster "
-                                                                 "coverage` shows what is declared. Tables that both "
-                                                                 "share go on.", older=self._older()))
+                                                        joined([self._older(), _AFTER_UPGRADE]))
         self.take_peer_alarms(facts["alarms"])
 
     def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
-        """Take note of the other gateway's alarms."""
+        """Record the peer's alarms."""
         _own, peer = self._names()
         self._peer_alarms = [
             Alarm(f"peer_{alarm['key']}", alarm["severity"],
-                  Sentence("%(peer)s tells: %(text)s", peer=peer, text=alarm["text"]), alarm["remedy"])
+                  Sentence("%(peer)s reports: %(text)s", peer=peer, text=alarm["text"]), alarm["remedy"])
             for alarm in alarms
         ]
 
@@ -192,7 +192,7 @@ class DataChecks:
         own, peer = self._names()
         if problem:
             yield Alarm("data_problem", "critical",
-                        Sentence("The data of %(own)s is not kept: %(problem)s", own=own, problem=problem[0]),
+                        Sentence("The data of %(own)s is not replicated: %(problem)s", own=own, problem=problem[0]),
                         problem[1])
             return
         role = self._cluster.role()
@@ -201,8 +201,10 @@ class DataChecks:
         if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
             yield Alarm(
                 "not_following", "critical",
-                Sentence("%(own)s does not follow %(peer)s: %(error)s", own=own, peer=peer, error=self._trouble.error),
-                self._trouble.remedy or "It is tried again by itself; see whether PostgreSQL runs on both gateways.",
+                Sentence("%(own)s does not replicate from %(peer)s: %(error)s", own=own, peer=peer,
+                         error=self._trouble.error),
+                self._trouble.remedy or Sentence("The gateway retries automatically. Check that PostgreSQL is running "
+                                                 "on both gateways."),
             )
         if self._watch.stopped:
             yield self._stopped(own, peer, findings)
@@ -212,40 +214,40 @@ class DataChecks:
         yield from self._peer_alarms
 
     def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
-        """Say why nothing is applied: PostgreSQL's own words, and the difference that explains them."""
+        """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
         if not self._watch.failing:
             return Alarm("apply_stopped", "critical",
-                         Sentence("%(own)s gets no changes from %(peer)s: no worker of PostgreSQL follows it.",
-                                  own=own, peer=peer),
-                         Sentence("See whether PostgreSQL runs on %(peer)s, then the cables of the links; %(peer)s "
-                                  "keeps the changes.", peer=peer))
+                         Sentence("%(own)s receives no changes from %(peer)s: PostgreSQL's replication worker is not "
+                                  "running.", own=own, peer=peer),
+                         Sentence("Check that PostgreSQL is running on %(peer)s, then check the cables of the sync and "
+                                  "backup links. %(peer)s keeps the changes in the meantime.", peer=peer))
         words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
-        reason = Sentence(" %(text)s", text=because[0]["text"]) if because else ""
-        logged = Sentence(" PostgreSQL says: %(words)s.", words=words) if words else ""
-        return Alarm(
-            "apply_stopped", "critical",
-            Sentence("%(own)s cannot store what comes from %(peer)s, and falls behind. %(peer)s keeps it for "
-                     "%(own)s.%(logged)s%(reason)s", own=own, peer=peer, logged=logged, reason=reason),
-            because[0]["remedy"] if because
-            else remedy or Sentence("Read the log of PostgreSQL on %(own)s: its newest ERROR tells why.", own=own),
-        )
+        text = joined([
+            Sentence("%(own)s cannot store the changes from %(peer)s and is falling behind. %(peer)s keeps them in the "
+                     "meantime.", own=own, peer=peer),
+            Sentence("PostgreSQL reports: %(detail)s.", detail=words) if words else "",
+            because[0]["text"] if because else "",
+        ])  # fmt: skip
+        remedy = because[0]["remedy"] if because else remedy
+        return Alarm("apply_stopped", "critical", text,
+                     remedy or Sentence("Check the latest ERROR in the PostgreSQL log on %(own)s.", own=own))
 
     def _names(self) -> tuple[str, str]:
         cluster = self._cluster
         heads = cluster.heads()
         peer = heads.applied.settings.peer_of(cluster.node_id) if heads else None
-        return cluster.config.node_name, peer.name if peer else "the other gateway"
+        return cluster.config.node_name, peer.name if peer else Sentence("the other gateway")
 
     def _older(self) -> str:
-        """Say which gateway is to be upgraded, as far as the firmware's versions tell."""
+        """Return which gateway to upgrade, judging by the firmware versions."""
         own_name, peer_name = self._names()
         facts, own = self._cluster.store.peer(), self._cluster.config.firmware_version
         peer = facts.firmware if facts else ""
         if not peer or peer == own:
-            return Sentence("Both run firmware %(own)s: one was configured otherwise, or its agent still runs the "
-                            "former one.", own=own)
+            return Sentence("Both gateways run firmware %(own)s. One is configured differently, or its agent still "
+                            "runs the previous firmware.", own=own)
         older = own_name if _version(own) < _version(peer) else peer_name
         return Sentence("Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
                         older=older, own_name=own_name, own=own, peer_name=peer_name, peer=peer)
@@ -257,12 +259,12 @@ def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:
     for finding in findings:
         kinds.setdefault(finding["key"], []).append(finding)
     for key, same in kinds.items():
-        more = f" And {len(same) - 1} more of this kind." if len(same) > 1 else ""
+        more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
         severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
-        text = same[0]["text"] if own in same[0]["text"] else f"{own}: {same[0]['text']}"
-        yield Alarm(key, severity, text + more, same[0]["remedy"])
+        text = same[0]["text"] if own in same[0]["text"] else joined([own, same[0]["text"]], ": ")
+        yield Alarm(key, severity, joined([text, more]), same[0]["remedy"])
 
 
 def _version(text: str) -> tuple[tuple[int, str], ...]:
-    """Return what orders versions: ``5.10`` comes after ``5.9``."""
+    """Return a sort key for versions: ``5.10`` comes after ``5.9``."""
     return tuple((int(part), "") if part.isdecimal() else (-1, part) for part in text.split("."))

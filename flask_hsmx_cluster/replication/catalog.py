@@ -343,13 +343,13 @@ def counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, S
     :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
     """
     found = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
-    remedy = "Bring both gateways to the same version of the software; the passive one is migrated first."
+    remedy = Sentence("Install the same firmware on both gateways. Migrate the passive gateway first.")
     for remote in tables:
         here = found.get((remote.schema, remote.name))
         if here is None:
-            raise SchemaMismatch(Sentence("The table %(remote)s is missing here.", remote=remote), remedy)
+            raise SchemaMismatch(Sentence("The table %(remote)s is missing on this gateway.", remote=remote), remedy)
         if missing := [column for column in remote.columns if column not in here.columns]:
-            raise SchemaMismatch(Sentence("The table %(remote)s has no column %(missing)s here.",
+            raise SchemaMismatch(Sentence("The table %(remote)s has no column %(missing)s on this gateway.",
                                           remote=remote, missing=", ".join(missing)),
                                  remedy)
     return found

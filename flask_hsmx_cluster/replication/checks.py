@@ -15,7 +15,7 @@ from psycopg import sql
 
 from ..errors import ClusterError, Finding, blocking_first
 from ..logs import Trouble
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import access, requirements, subscriptions, table_checks
 from .catalog import SchemaMismatch, SharedTable, counterparts, published, shared_tables
 from .connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
@@ -26,7 +26,7 @@ from .scope import Scope
 from .table_checks import check_tables
 from .table_schema import differences
 from .task import BackgroundTask
-from .write_fence import unguarded
+from .write_fence import unprotected
 
 #: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
 WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
@@ -34,7 +34,7 @@ WAL_WARNING, WAL_CRITICAL = 0.4, 0.8
 MIN_DISK, DISK_PART = 512 * 1024 * 1024, 0.05
 #: Findings per report. If many tables have the same problem, a few examples suffice.
 MAX_FINDINGS = 60
-#: So much of the server's log is searched for the reason of a worker's end, bytes.
+#: How much of the server's log is searched for a worker's last error, bytes.
 LOG_READ = 64 * 1024
 _SLOTS = b"""
 SELECT coalesce(wal_status, ''), safe_wal_size,
@@ -78,7 +78,7 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> C
     :param peer: the active gateway's, if this one is passive and it can be reached.
     """
     result = CheckReport()
-    with failures("The shared tables cannot be looked at"):
+    with failures(Sentence("The shared tables cannot be inspected")):
         declared, now = gateway.declared, table_checks.present_scope(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
@@ -87,15 +87,15 @@ def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> C
         result.findings += _being_copied(connection)
         result.findings += _kept(connection, gateway)
         result.findings += _disk(connection)
-        missing = unguarded(connection, now)
+        missing = unprotected(connection, now)
         result.renew = bool(missing or now != gateway.scope or subscriptions.adjustments(connection, now))
         if missing:
-            result.done.append(f"the guard is put on {', '.join(missing)}")
+            result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
     if peer is not None:
         found = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
         result.findings += found
         if not any(finding.blocking for finding in found):
-            result.done += fetch_anew(connection, peer) or take_up(connection, peer, gateway.scope)
+            result.done += resync_recreated(connection, peer) or subscribe_new_tables(connection, peer, gateway.scope)
     result.findings = blocking_first(result.findings)  # the first of a kind becomes its alarm
     return result
 
@@ -108,7 +108,7 @@ def compare(connection: Connection, peer: Connection, scope: Scope, name: str, p
 
     :param peer: to the active gateway's database.
     """
-    with failures("The tables of both gateways cannot be compared"):
+    with failures(Sentence("The tables of the two gateways cannot be compared")):
         sent = published(peer, PUBLICATIONS, scope)
         declared = {(table.schema, table.table): table for table in table_checks.of_scope(scope)}
         here = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
@@ -116,44 +116,45 @@ def compare(connection: Connection, peer: Connection, scope: Scope, name: str, p
 
 
 def require_same(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> None:
-    """Before this gateway follows the active one: can it store what comes?
+    """Check that this gateway can store the active gateway's rows, before replication starts.
 
     :raises SchemaMismatch: it cannot; with the reason and the remedy.
     """
     blocking = [finding for finding in compare(connection, peer, scope, name, peer_name) if finding.blocking]
     if blocking:
-        more = f" (and {len(blocking) - 1} more differences)" if len(blocking) > 1 else ""
-        raise SchemaMismatch(f"{blocking[0].text}{more}", blocking[0].remedy)
+        more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
+        raise SchemaMismatch(joined([blocking[0].text, more]), blocking[0].remedy)
 
 
-def fetch_anew(connection: Connection, peer: Connection) -> list[str]:
+def resync_recreated(connection: Connection, peer: Connection) -> list[str]:
     """Have a rejoin fetch the tables that the active gateway has recreated under the same name.
 
-    :func:`take_up` must not run meanwhile, or both would copy the rows of a new table.
+    :func:`subscribe_new_tables` must not run meanwhile, or both would copy the rows of a new table.
 
     :return: what was done, in words.
     """
     if not all(stream.enabled for stream in subscriptions.streams(connection)):
         return []  # a rejoin is under way, or to come
-    anew = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
-    return [f"{', '.join(anew)}: made anew on the active gateway, and fetched again"] if anew else []
+    names = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
+    return [Sentence("Recreated on the active gateway and copied again: %(tables)s",
+                     tables=", ".join(names))] if names else []
 
 
-def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
+def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
     """Subscribe to newly shared tables, which PostgreSQL ignores until the subscription is refreshed.
 
     Their local rows are archived first, as in the initial copy.
 
     :return: what was done, in words.
     """
-    done = []
+    done: list[str] = []
     for stream in subscriptions.streams(connection):
         subscribed = subscriptions.subscribed(connection, stream.name)
         sent = shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_shared(scope, table) for table in new):
             continue
-        with failures("Newly shared tables cannot be taken up"):
+        with failures(Sentence("Replication of newly shared tables cannot be started")):
             for table in counterparts(connection, new).values():
                 _empty(connection, table)
             access.grant_apply(connection)
@@ -163,7 +164,8 @@ def take_up(connection: Connection, peer: Connection, scope: Scope) -> list[str]
                 )
             )
             subscriptions.record_followed(connection, new)
-        done.append(f"{', '.join(table.name for table in new)}: being copied, and followed afterwards")
+        done.append(Sentence("Newly shared and being copied: %(tables)s",
+                             tables=", ".join(table.name for table in new)))
     return done
 
 
@@ -189,20 +191,21 @@ def _being_copied(connection: Connection) -> Iterator[Finding]:
         for name, copied in subscriptions.subscribed(connection, subscription).items():
             if not copied:
                 yield Finding("table_copying",
-                              Sentence("The new table %(name)s is not copied yet: a fail-over would miss its rows.",
-                                       name=".".join(name)),
-                              "Wait for the end of the copy. If it fails, another alarm tells why.", blocking=False)
+                              Sentence("The new table %(name)s has not been copied yet. Its rows would be missing "
+                                       "after a failover.", name=".".join(name)),
+                              Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
+                              blocking=False)
 
 
 def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
-    """Yield declared columns that the host has not made (yet)."""
+    """Yield declared columns that the host has not created yet."""
     for table in declared.shared():
         found = present.find(table.schema, table.table)
         if found and (missing := [column for column in table.columns if column not in found.columns]):
             yield Finding("column_missing",
-                          Sentence("The table %(name)s is declared with %(missing)s, and lacks that.",
-                                   name=table.name, missing=", ".join(missing)),
-                          "Run the firmware's migration on this gateway (for example: flask db upgrade).")
+                          Sentence("The table %(name)s lacks these declared columns: %(missing)s.", name=table.name,
+                                   missing=", ".join(missing)),
+                          Sentence("Run the firmware's migration on this gateway (for example: flask db upgrade)."))
 
 
 # Disk space --------------------------------------------------------------------------------------------------------
@@ -225,31 +228,30 @@ def wal_finding(status: str, left: int | None, most: int, peer_name: str) -> Fin
     """
     if status == "lost":
         return Finding("wal_kept",
-                       Sentence("The changes kept for %(peer_name)s have grown past the bound and are gone.",
+                       Sentence("The changes kept for %(peer_name)s exceeded the limit and were dropped.",
                                 peer_name=peer_name),
-                       Sentence("Bring %(peer_name)s back: its tables are then compared and filled anew by themselves.",
-                                peer_name=peer_name))
+                       Sentence("Bring %(peer_name)s back online. Its tables are then compared and resynced "
+                                "automatically.", peer_name=peer_name))
     if left is None or most <= 0:
         return None
     used = 1 - max(0, left) / most
     if used < WAL_WARNING:
         return None
     return Finding("wal_kept",
-                   Sentence("%(used)s of the %(mb)s MB of changes that may be kept for %(peer_name)s are used.",
-                            used=f"{used:.0%}", mb=most // 10 ** 6, peer_name=peer_name),
-                   Sentence("Bring %(peer_name)s back soon: past the bound it must be filled anew. "
-                            "max_slot_wal_keep_size is the bound.", peer_name=peer_name),
+                   Sentence("The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
+                            peer_name=peer_name, used=f"{used:.0%}", mb=most // 10 ** 6),
+                   Sentence("Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs "
+                            "a full resync.", peer_name=peer_name),
                    blocking=used >= WAL_CRITICAL)
 
 
 def _disk(connection: Connection) -> Iterator[Finding]:
     found = table_checks.disk(connection)
     if found is not None and found[0] < max(MIN_DISK, DISK_PART * found[1]):
-        yield Finding(
-            "database_disk",
-            Sentence("Only %(mb)s MB are free on the disk of this gateway's database.", mb=found[0] // 10 ** 6),
-            "Free some space: a full disk stops PostgreSQL. The log kept for an absent gateway is there, too.",
-        )
+        yield Finding("database_disk",
+                      Sentence("Only %(mb)s MB are free on the database's disk.", mb=found[0] // 10 ** 6),
+                      Sentence("Free some disk space: a full disk stops PostgreSQL. The WAL kept for an unreachable "
+                               "gateway is on the same disk."))
 
 
 # Why a worker ended --------------------------------------------------------------------------------------------------
@@ -269,7 +271,7 @@ def last_failure(connection: Connection) -> str:
 
 
 def as_dict(result: CheckReport) -> dict[str, object]:
-    """Return the form that travels to the agent."""
+    """Serialise a report for the agent."""
     findings = [finding.as_dict() for finding in result.findings[:MAX_FINDINGS]]
     return {"findings": findings, "done": result.done, "renew": result.renew}
 
@@ -298,7 +300,11 @@ class Checking(BackgroundTask):
         return {"number": self._number}
 
     def _check(self, gateway: Gateway, peer_here: str) -> None:
-        with self._peer(peer_here) or nullcontext() as peer, self._open() as connection:
+        with (
+            failures(Sentence("The shared tables cannot be inspected")),
+            self._peer(peer_here) or nullcontext() as peer,
+            self._open() as connection,
+        ):
             self._report = as_dict(look(connection, gateway, peer))
             failure = last_failure(connection) if peer_here else ""
             self._report |= {"failure": failure, "failure_remedy": remedy_for(failure)}

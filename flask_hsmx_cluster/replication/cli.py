@@ -10,19 +10,19 @@ import click
 
 from ..cli.base import call, cluster, command, print_finding, print_json, say
 from ..extension import agent_config, state
-from ..translate import gettext as _
 from . import text as data_words
 
 
-@cluster.group("database")
+@cluster.group("database", short_help="Manage PostgreSQL and the shared data.")
 def database() -> None:
-    """Look after this gateway's PostgreSQL."""
+    """Manage this gateway's PostgreSQL, the quarantine and archived data."""
 
 
-_dsn = click.option("--dsn", help="How a superuser reaches the host's database. "
-                    "Default: the Unix socket, as the system's user postgres.")  # fmt: skip
+_dsn = click.option("--dsn",
+                    help="Superuser's connection string to the app's database. Default: the Unix socket, as the system "
+                         "user postgres.")
 _credentials = click.option("--credentials", type=click.Path(path_type=Path),
-                            help="Where the agent finds its password. Default: database.json in the state directory."
+                            help="File with the agent's password. Default: database.json in the state directory."
                             )  # fmt: skip
 
 
@@ -32,13 +32,16 @@ def _stored(credentials: Path | None) -> Path:
 
 @partial(command, group=database)
 @_dsn
-@click.option("--listen", multiple=True, metavar="ADDRESS", help="Own address on the sync or the backup link.")
+@click.option("--listen", multiple=True, metavar="ADDRESS", help="This gateway's address on the sync or backup link.")
 @_credentials
-@click.option("--check", is_flag=True, help="Only say what is missing.")
+@click.option("--check", is_flag=True, help="Only report what is missing.")
 def prepare(
     dsn: str | None, listen: tuple[str, ...], credentials: Path | None, check: bool, as_json: bool
 ) -> None:
-    """Make PostgreSQL ready for two gateways, once on each, and say what was changed."""
+    """Prepare PostgreSQL for replication.
+
+    Run this once on each gateway. It lists the changes that it makes.
+    """
     from . import commands
 
     found = agent_config()
@@ -48,7 +51,7 @@ def prepare(
         if as_json:
             print_json({"findings": [finding.as_dict() for finding in findings]})
         elif not findings:
-            say(_("PostgreSQL is ready."))
+            say("PostgreSQL is ready.")
         else:
             for finding in findings:
                 print_finding(finding)
@@ -59,53 +62,55 @@ def prepare(
     if as_json:
         return print_json(done.as_dict())
     for change in done.changes:
-        before = _(" (before: %(value)s)", value=change.before) if change.before else ""
+        before = f" (before: {change.before})" if change.before else ""
         say(f"{change.what}: {change.after}{before}")
     if not done.changes:
-        say(_("Nothing to change."))
+        say("Nothing to change.")
     if done.restart:
-        say(_("Now restart PostgreSQL, for example: systemctl restart postgresql"))
+        say("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
 @partial(command, group=database)
 @_dsn
 @_credentials
-@click.option("--force", is_flag=True, help="Even if this gateway has not left its cluster.")
+@click.option("--force", is_flag=True, help="Proceed even if this gateway has not left its cluster.")
 def unprepare(dsn: str | None, credentials: Path | None, force: bool, as_json: bool) -> None:
-    """Undo "prepare", before the extension is uninstalled."""
+    """Undo the preparation of PostgreSQL.
+
+    Run this before you uninstall the extension.
+    """
     from . import commands
 
     done = commands.unprepare(dsn, agent_config().database_url, _stored(credentials), force)
     if as_json:
         return print_json(done.as_dict())
     for what in done.removed:
-        say(_("Removed: %(what)s", what=what))
+        say(f"Removed: {what}")
     for schema in done.kept:
-        say(_("Kept: copies of this gateway's former data. To delete them: DROP SCHEMA %(schema)s CASCADE",
-              schema=schema))  # fmt: skip
+        say(f"Kept: archived data of this gateway. To delete it: DROP SCHEMA {schema} CASCADE")
     if not done.removed:
-        say(_("Nothing to change."))
+        say("Nothing to change.")
     if done.restart:
-        say(_("Now restart PostgreSQL, for example: systemctl restart postgresql"))
+        say("Now restart PostgreSQL, for example: systemctl restart postgresql")
 
 
 @partial(command, group=database)
 def _status(as_json: bool) -> None:
-    """Say how this gateway's data and the other one's are kept as one."""
+    """Show the replication status."""
     found = call("status")
     if as_json:
         return print_json(found["data"])
     if found["cluster"] is None:
-        return say(_("This gateway is not in a cluster."))
+        return say("This gateway is not in a cluster.")
     if found["data"] is None:
-        return say(_("The database is not shared. Make it ready: flask cluster database prepare"))
+        return say("The database is not shared. To share it, run: flask cluster database prepare")
     return print_data(data_words.describe(found))
 
 
 def print_data(summary: data_words.DataWords | None) -> None:
     if summary is None:
         return
-    say(_("Data:") + f" {summary.sign} {summary.text} {summary.remedy}".rstrip())
+    say(f"Data: {summary.sign} {summary.text} {summary.remedy}".rstrip())
     if summary.progress:
         say(f"  {summary.progress}")
     for label, value in summary.facts:

@@ -55,11 +55,9 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
         with closing(connect(dsn, "flask cluster database")) as connection:
             if node_id := schema.node_id(connection):
                 if not force:
-                    raise RequestRefused(
-                        "This gateway's database still belongs to a cluster.",
-                        "Let the gateway leave while its agent runs: `flask cluster leave`. If the agent can no longer "
-                        "run: `flask cluster database unprepare --force`.",
-                    )
+                    raise RequestRefused("This gateway's database still belongs to a cluster.",
+                                         "Run `flask cluster leave` while the agent is running. If the agent can no "
+                                         "longer run, use `flask cluster database unprepare --force`.")
                 with closing(Replicator()) as replicator:
                     replicator.forget(dsn, node_id)
             done = unprepare_server(connection)
@@ -91,7 +89,7 @@ def local_dsn(url: str | None) -> str:
     """
     found = make_url(url) if url else None
     if found is None or found.get_backend_name() != "postgresql" or not found.database:
-        raise ConfigError("The app has no PostgreSQL database.", "Set HSMX_CLUSTER_DATABASE_URL, or give --dsn.")
+        raise ConfigError("The app has no PostgreSQL database.", "Set HSMX_CLUSTER_DATABASE_URL, or pass --dsn.")
     host = found.query.get("host", "")
     socket = host if isinstance(host, str) and host.startswith("/") else SOCKETS
     return make_conninfo(host=socket, port=found.port or 5432, dbname=found.database, user=SUPERUSER)
@@ -106,7 +104,8 @@ def _as_superuser() -> Iterator[None]:
     try:
         user = pwd.getpwnam(SUPERUSER)
     except KeyError:
-        raise ConfigError(f"This system has no user {SUPERUSER}.", "Give --dsn of a superuser.") from None
+        raise ConfigError(f"This system has no user {SUPERUSER}.",
+                          "Pass a superuser's connection string with --dsn.") from None
     os.seteuid(user.pw_uid)
     try:
         yield

@@ -18,6 +18,7 @@ from psycopg import sql
 
 from ..errors import ClusterError
 from ..logs import Trouble
+from ..sentence import Sentence
 from . import subscriptions, timelines, write_fence
 from .config import ReplicatorConfig
 from .connections import Connection, failures, fetch_one
@@ -30,7 +31,7 @@ LOOK_INTERVAL_S = 0.05
 LOOK_SELDOM_S = 1.0
 _FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE d.datname = current_database() AND subname = %s AND subenabled"""
-_PACE_QUERY = b"""SELECT current_setting('synchronous_standby_names') = %s,
+_PEER_MODE = b"""SELECT current_setting('synchronous_standby_names') = %s,
     (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
 #: The lag must shrink linearly to zero within this time, s.
 CATCH_UP_S: Final = 5.0
@@ -39,7 +40,7 @@ MAX_MS: Final = 50
 #: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
 GIVE_UP_S: Final = 30.0
 #: Throttling expires unless it is renewed within this time, s.
-BRAKE_HOLDS_S: Final = 1.0
+THROTTLE_EXPIRES_S: Final = 1.0
 _FOLLOWER_QUERY: Final = b"""
 SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_insert_lsn() AND CASE
            WHEN current_setting('synchronous_standby_names') = '' THEN %s::pg_lsn <= r.replay_lsn
@@ -87,7 +88,7 @@ def set_name(connection: Connection, standby: str) -> None:
     connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(value))
     connection.execute(b"SELECT pg_reload_conf()")
     if standby == SUBSCRIPTION:
-        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's Pace listens
+        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's FlushControl listens
 
 
 def follower(connection: Connection, slot: str) -> Follower:
@@ -108,7 +109,7 @@ def follower(connection: Connection, slot: str) -> Follower:
     return Follower(*row) if row else Follower(False, 0, 0, "")
 
 
-class Pace:
+class FlushControl:
     """A thread that makes the apply worker flush each commit only while the peer's commits are synchronous.
 
     A flushing worker is slower than four busy clients (2,600 against 3,000 transactions a second), and would never
@@ -132,24 +133,25 @@ class Pace:
     ) -> None:
         self._open_own, self._open_peer, self._slots, self._peer_id = open_own, open_peer, slots, peer_id
         self._thread: threading.Thread | None = None
-        self._parted = Trouble(log, "This gateway's data goes on from the active one's again")
+        self._parted = Trouble(log, "This gateway's data continues the active gateway's again")
 
-    def keep(self, anew: bool = False) -> None:
+    def ensure_running(self, restart: bool = False) -> None:
         """Start the thread unless it is running.
 
-        :param anew: replace a running thread, which may hang on a connection from before the peer's absence.
+        :param restart: replace a running thread, which may hang on a connection from before the peer's absence.
         """
-        if anew or self._thread is None or not self._thread.is_alive():
-            self._thread = threading.Thread(target=self._run, name="pace", daemon=True)
+        if restart or self._thread is None or not self._thread.is_alive():
+            self._thread = threading.Thread(target=self._run, name="flush control", daemon=True)
             self._thread.start()
 
     def _run(self) -> None:
         try:
-            with failures("Whether commits wait cannot be seen"), self._open_own() as own, self._open_peer() as peer:
+            with failures(Sentence("The other gateway's commit mode cannot be "
+                                   "read")), self._open_own() as own, self._open_peer() as peer:
                 if self._may_follow(own, peer):
                     self._keep(own, peer)
         except ClusterError as error:
-            log.debug("%s", error.message)  # tried again with the next tending
+            log.debug("%s", error.message)  # retried within a second
 
     def _may_follow(self, own: Connection, peer: Connection) -> bool:
         """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
@@ -185,12 +187,12 @@ class Pace:
                 return
             timelines.note(own, peer)
             slots = self._slots()
-            waits, kept = peer.execute(_PACE_QUERY, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
+            waits, kept = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
                 False,
                 len(slots),
             )
             if kept < len(slots):
-                self._parted.failed("The other gateway has not kept what this one has still to get")
+                self._parted.failed("The other gateway no longer has the changes that this gateway needs")
                 subscriptions.disable(own)
                 return
             self._parted.over()
@@ -270,7 +272,7 @@ class FollowerMonitor:
 
         ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
         writes up to the previous call. With asynchronous commits, applying them is enough, provided that the peer has
-        passed the check in :class:`Pace` and is not ahead of our WAL.
+        passed the check in :class:`FlushControl` and is not ahead of our WAL.
         """
         connection, setup = self._connection(), self._setup()
         slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
@@ -293,8 +295,8 @@ class FollowerMonitor:
     def _slow(self, connection: Connection, written: int, applied: int | None) -> int:
         ms = self._throttle.look(time.monotonic(), written, applied)
         if ms or ms != self._throttled_ms:
-            write_fence.brake(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + BRAKE_HOLDS_S)
+            write_fence.throttle(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_EXPIRES_S)
         if bool(ms) != bool(self._throttled_ms):
-            log.info("Writes are slowed until the other gateway has caught up" if ms else "Writes are not slowed")
+            log.info("Writes are throttled until the other gateway has caught up" if ms else "Throttling has ended")
         self._throttled_ms = ms
         return ms

@@ -7,8 +7,9 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ..errors import ConfigError
+from ..errors import ConfigError, cause_of
 from ..linux import file_io
+from ..sentence import Sentence
 from ..settings.values import Json, read, write
 from .scope import Scope
 
@@ -91,7 +92,7 @@ class Credentials:
 
     @classmethod
     def load(cls, path: Path) -> Credentials | None:
-        """Return what :meth:`save` wrote, None if there is nothing.
+        """Read the file that :meth:`save` wrote; None if it does not exist.
 
         :raises ConfigError: the file cannot be read.
         """
@@ -101,7 +102,9 @@ class Credentials:
         except FileNotFoundError:
             return None
         except (OSError, ValueError, RecursionError) as error:
-            raise ConfigError(f"{path} cannot be read: {error}", "Remove it, and prepare the database again.") from None
+            cause = cause_of(error) if isinstance(error, OSError) else Sentence("the file is damaged")
+            raise ConfigError(Sentence("%(path)s cannot be read: %(cause)s.", path=path, cause=cause),
+                              Sentence("Remove the file and run `flask cluster database prepare` again.")) from None
 
     def save(self, path: Path) -> None:
         """Write a file that only the owner of its directory may read.
@@ -113,5 +116,6 @@ class Credentials:
             owner, group = (directory.st_uid, directory.st_gid) if os.geteuid() == 0 else (-1, -1)
             file_io.write(path, json.dumps(write(self)), owner=owner, group=group)
         except OSError as error:
-            raise ConfigError(f"{path} cannot be written: {error.strerror}",
-                              "Prepare the database as root, or name another file.") from None
+            raise ConfigError(Sentence("%(path)s cannot be written: %(cause)s.", path=path, cause=cause_of(error)),
+                              Sentence("Run `flask cluster database prepare` as root, or choose another "
+                                       "file.")) from None

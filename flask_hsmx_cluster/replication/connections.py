@@ -20,24 +20,41 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ..errors import ClusterError, RequestRefused
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .names import AGENT_ROLE
 
-_MIGRATE: Final = "Run the firmware's migration on the passive gateway (for example: flask db upgrade)."
 _CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
 #: Remedies for apply errors, by a pattern of PostgreSQL's message. The first match wins.
 _APPLY_REMEDIES: Final = {
-    _CONFLICT: "A row of the passive gateway is in the way; PostgreSQL's log there names it. Delete it as the user "
-               "postgres after SET session_replication_role = replica, or drop an index that only this gateway has.",
-    "no partition of relation": "Create that partition on the passive gateway, too.",
-    "cannot truncate|must be owner of sequence": "Wait: the table's rows are replaced automatically.",
-    "violates .{0,20}constraint": "Give both gateways the same constraints, and the rows that these read.",
+    _CONFLICT:
+        Sentence("A row on the passive gateway conflicts with the change. The PostgreSQL log there names the row. "
+                 "Delete it as the user postgres after SET session_replication_role = replica, or drop an index that "
+                 "only the passive gateway has."),
+    "no partition of relation": Sentence("Create that partition on the passive gateway too."),
+    "cannot truncate|must be owner of sequence": Sentence("No action is needed: the table's rows are replaced "
+                                                          "automatically."),
+    "violates .{0,20}constraint":
+        Sentence("Give both gateways the same constraints, and the rows that the constraints depend on."),
     "permission denied for (table|view|function|schema|sequence)":
-        "Grant that right to the role hsmx_cluster_apply on the passive gateway.",
-    "invalid byte sequence|has no equivalent in encoding": "Convert that value to UTF-8 on the active gateway.",
-    "No space left": "Free some space on the disk of the passive gateway's database.",
-    "replicated column|target relation|invalid input|out of range|too long for type": _MIGRATE,
+        Sentence("Grant that privilege to the role hsmx_cluster_apply on the passive gateway."),
+    "invalid byte sequence|has no equivalent in encoding":
+        Sentence("Convert that value to UTF-8 on the active gateway."),
+    "No space left": Sentence("Free some space on the disk of the passive gateway's database."),
+    "replicated column|target relation|invalid input|out of range|too long for type":
+        Sentence("Run the firmware's migration on the passive gateway (for example: flask db upgrade)."),
 }
+#: Causes of connection errors, by a pattern of the driver's message. The first match wins.
+_CAUSES: Final = {
+    "Connection refused|No such file or directory": Sentence("the server is not running or not listening"),
+    "timeout expired|timed out": Sentence("the server did not answer in time"),
+    "No route to host|Network is unreachable": Sentence("the network is unreachable"),
+    "certificate": Sentence("the server's TLS certificate was rejected"),
+    "does not support SSL": Sentence("the server does not offer TLS"),
+    "Permission denied": Sentence("permission was denied"),
+    "connection is (closed|lost)|closed the connection|has been closed|EOF detected|Connection reset|Broken pipe":
+        Sentence("the connection was closed unexpectedly"),
+}
+_SERVER: Final = re.compile(r'server (?:at|on socket) "([^"]+)"')
 #: In the server's log, an ``ERROR`` line is followed by detail lines with these labels.
 _LOG_ERROR: Final = re.compile(r"ERROR:\s+(.+)")
 _LOG_DETAIL: Final = re.compile(r"(DETAIL|HINT|QUERY|CONTEXT|STATEMENT):")
@@ -145,9 +162,9 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
     :param name: shown as ``application_name``.
     :param quiet: leave nothing in the server's log; for superusers.
     :param parameters: more of libpq's, for example ``replication="database"``.
-    :raises DatabaseFailure: it does not answer within :data:`CONNECT_TIMEOUT_S`, or refuses.
+    :raises DatabaseFailure: it does not answer within :data:`CONNECT_TIMEOUT_S`, or refuses the login.
     """
-    with failures("PostgreSQL cannot be reached"):
+    with failures(Sentence("PostgreSQL cannot be reached")):
         return psycopg.connect(
             dsn,
             autocommit=True,
@@ -165,13 +182,31 @@ def failures(what: str) -> Iterator[None]:
     try:
         yield
     except psycopg.OperationalError as error:
-        line, remedy = _first_line(error), "See whether PostgreSQL runs, and its log."
+        line, remedy = _first_line(error), Sentence("Check that PostgreSQL is running, and check its log.")
         if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
-            remedy = "Run `flask cluster database prepare` as root on this gateway."
-        raise DatabaseFailure(f"{what}: {line}", remedy) from None
+            remedy = Sentence("Run `flask cluster database prepare` as root.")
+        raise DatabaseFailure(_reported(what, line) if error.sqlstate else _connection_error(what, line),
+                              remedy) from None
     except psycopg.Error as error:
-        cause = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
-        raise DatabaseFailure(f"{what}: {cause}", remedy_for(cause) or "See PostgreSQL's log.") from None
+        line = with_table(_first_line(error), table_in(error.diag.context or "") or error.diag.table_name or "")
+        raise DatabaseFailure(_reported(what, line),
+                              remedy_for(line) or Sentence("Check the PostgreSQL log.")) from None
+
+
+def _reported(what: str, detail: str) -> str:
+    return Sentence("%(what)s. PostgreSQL reports: %(detail)s.", what=what, detail=detail.rstrip("."))
+
+
+def _connection_error(what: str, line: str) -> str:
+    """Replace the driver's message with its cause in words, or with the server's reason for refusing the login."""
+    if refusal := line.partition("FATAL:")[2]:
+        return _reported(what, refusal.strip())
+    for pattern, cause in _CAUSES.items():
+        if re.search(pattern, line):
+            server = _SERVER.search(line)
+            return Sentence("%(what)s: %(cause)s.", what=what,
+                            cause=joined([cause, f"({server[1]})" if server else ""]))
+    return _reported(what, line)
 
 
 def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
@@ -181,7 +216,7 @@ def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
 
 
 def reload_configuration(connection: Connection) -> None:
-    with failures("PostgreSQL does not read its configuration anew"):
+    with failures(Sentence("PostgreSQL cannot reload its configuration")):
         connection.execute("SELECT pg_reload_conf()")
 
 
@@ -192,8 +227,7 @@ def table(schema: str, name: str) -> sql.Identifier:
 
 def _first_line(error: psycopg.Error) -> str:
     text = error.diag.message_primary or str(error)
-    return text.strip().splitlines()[0][:200] if text.strip() else type(error).__name__
-
+    return text.strip().partition("\n")[0][:300] or f"SQLSTATE {error.sqlstate}"
 
 
 @dataclass(frozen=True)
@@ -260,9 +294,9 @@ def wait_for_flush(peer: Connection, position: str) -> None:
     deadline = time.monotonic() + SLOT_TIMEOUT_S
     while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
         if time.monotonic() > deadline:
-            raise DatabaseFailure("The active gateway does not write its log to disk.", "See its disk and its log.")
+            raise DatabaseFailure(Sentence("The active gateway does not flush its WAL to disk."),
+                                  Sentence("Check its disk and its PostgreSQL log."))
         time.sleep(0.02)
-
 
 
 def read_file(connection: Connection, path: str) -> bytes | None:
@@ -271,13 +305,13 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     :raises DatabaseFailure: the server may not read it.
     :raises RequestRefused: it is larger than :data:`MAX_FILE_BYTES`.
     """
-    with failures(f"PostgreSQL cannot read {path}"):
+    with failures(Sentence("PostgreSQL cannot read %(path)s", path=path)):
         content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_FILE_BYTES + 1)
     if content is None:
         return None
     if len(content) > MAX_FILE_BYTES:
         raise RequestRefused(Sentence("%(path)s is larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
-                             "See what is in it.")
+                             Sentence("Check the file's content."))
     return bytes(content)
 
 
@@ -291,15 +325,15 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
     :raises RequestRefused: the path is invalid, or the content is too large.
     """
     if not path.startswith("/") or not path.isprintable():
-        raise RequestRefused(Sentence("%(path)s is no absolute path.", path=f"{path!r:.100}"),
-                             "See PostgreSQL's settings.")
+        raise RequestRefused(Sentence("%(path)s is not an absolute path.", path=f"{path!r:.100}"),
+                             Sentence("Check PostgreSQL's settings."))
     if len(content) > MAX_FILE_BYTES:
         raise RequestRefused(
             Sentence("%(path)s would be larger than %(limit)s bytes.", path=path, limit=MAX_FILE_BYTES),
-            "See what is in it.",
+            Sentence("Check the file's content."),
         )
     program = shlex.join(["sh", "-euc", _WRITE, "sh", path, sha256(content).hexdigest()])
-    with failures(f"PostgreSQL cannot write {path}"), connection.transaction():
+    with failures(Sentence("PostgreSQL cannot write %(path)s", path=path)), connection.transaction():
         connection.execute("CREATE TEMPORARY TABLE hsmx_cluster_file (content bytea) ON COMMIT DROP")
         with connection.cursor() as cursor:
             with cursor.copy("COPY pg_temp.hsmx_cluster_file FROM STDIN") as copy:
@@ -318,7 +352,7 @@ def remove_file(connection: Connection, path: str) -> bool:
         return False
     # The program must consume its input, or PostgreSQL may get a broken pipe.
     program = shlex.join(["sh", "-euc", 'cat >/dev/null; rm -- "$1"', "sh", path])
-    with failures(f"PostgreSQL cannot remove {path}"):
+    with failures(Sentence("PostgreSQL cannot remove %(path)s", path=path)):
         connection.execute(sql.SQL("COPY (SELECT) TO PROGRAM {}").format(sql.Literal(program)))
     return True
 

@@ -16,6 +16,7 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 
 from ..errors import ConfigError, Finding
 from ..sentence import Sentence
+from .quarantine.label import is_secret
 from .rules import NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
 from .scope import Scope, TableScope, condition_columns
 
@@ -102,7 +103,8 @@ def draws_from_sequence(column: Column[Any]) -> bool:
 
 def _full_name(name: object, tables: set[str]) -> str:
     if not isinstance(name, str):
-        raise ConfigError(f"The scope names a table {name!r:.80}.", "Write its name as text: table or schema.table.")
+        raise ConfigError(f"The scope has an invalid table name: {name!r:.80}.",
+                          "Write its name as text: table or schema.table.")
     return name if "." in name and name not in tables else f"public.{name}"
 
 
@@ -115,18 +117,21 @@ def _declaration(table: str, found: object) -> Shared | Local:
         return WORDS[found]
     if not isinstance(found, Shared | Local):
         raise ConfigError(
-            f"Table {table}: {found!r:.80} does not say what is shared.",
+            f"Table {table}: {found!r:.80} is not a valid declaration.",
             "Declare 'shared', 'bulk', 'local', Shared(...) or Local(...).")
     if isinstance(found, Shared):
-        for field, names in (("key", found.key), ("local", found.local)):
+        for field, names in (("key", found.key), ("local", found.local), ("label", found.label)):
             if not isinstance(names, tuple | list) or not all(isinstance(name, str) for name in names):
-                raise ConfigError(f"Table {table}, {field}: is not a tuple of column names.",
-                                  "A tuple of one has a comma: ('name',).")
+                raise ConfigError(f"Table {table}, {field}: must be a tuple of column names.",
+                                  "A tuple with one item needs a comma: ('name',).")
         if not isinstance(found.mirrored, tuple | list) or any(
                 not isinstance(pair, tuple | list) or [type(name) for name in pair] != [str, str]
                 for pair in found.mirrored):
-            raise ConfigError(f"Table {table}, mirrored: is not a tuple of pairs of column names.",
-                              "A tuple of one pair has a comma: (('own_ip', 'peer_ip'),).")
+            raise ConfigError(f"Table {table}, mirrored: must be a tuple of pairs of column names.",
+                              "A tuple with one pair needs a comma: (('own_ip', 'peer_ip'),).")
+        if secret := next(filter(is_secret, found.label), None):
+            raise ConfigError(f"Table {table}, label: the column {secret!r:.80} looks like a password or secret.",
+                              "Choose another column: labels appear in events and logs.")
     return found
 
 
@@ -142,7 +147,7 @@ def _resolve(
     if registered is not None:
         return registered, declared_why(registered)
     found = rule_for(table.name, rules)
-    return (found, f"rule: {found.why}") if found is not None else (Shared(), NOT_DECLARED)
+    return (found, Sentence("rule: %(why)s", why=found.why)) if found is not None else (Shared(), NOT_DECLARED)
 
 
 def _columns(table: Table) -> dict[str, Column[Any]]:
@@ -154,8 +159,8 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
     local = set(declared.local)
     for column in table.columns:
         if INFO in column.info and column.info[INFO] not in ("local", "shared"):
-            raise ConfigError(f"Column {name_of(table)}.{column.name}: {column.info[INFO]!r:.80} is not what a column "
-                              "may be declared as.", "Declare 'local' or 'shared'.")
+            raise ConfigError(f"Column {name_of(table)}.{column.name}: {column.info[INFO]!r:.80} is not a valid "
+                              "declaration.", "Declare 'local' or 'shared'.")
         if column.info.get(INFO) == "local":
             local.add(column.name)
     return local
@@ -171,19 +176,20 @@ def _table_scope(table: Table, found: Shared | Local, why: str) -> TableScope:
         return TableScope(schema, table.name, "local", key=key, why=why)
     local = _local_columns(table, found)
     pairs = tuple((first, other) for first, other in found.mirrored)
-    for field, names in (("key", found.key), ("local", sorted(local)), ("mirrored", sum(pairs, ()))):
+    named = {"key": found.key, "local": sorted(local), "mirrored": sum(pairs, ()), "label": found.label}
+    for field, names in named.items():
         for name in names:
             if name not in _columns(table):
                 raise ConfigError(f"Table {name_of(table)}, {field}: there is no column {name!r:.80}.",
                                   "Use the column's name in the database.")
     for name in found.key or key:
         if name in local:
-            raise _refuse(table, "local", f"the column {name!r} is in the table's key.", "A key is the same on both.")
+            raise _refuse(table, "local", f"the column {name!r} is in the table's key.", "Key columns must be shared.")
     return TableScope(
         schema, table.name, "bulk" if found.bulk else "shared", rows=found.rows,
         columns=tuple(c.name for c in table.columns if c.name not in local and c.computed is None) if local else (),
         mirrored=pairs, key=tuple(found.key) or key, sequences=tuple(dict.fromkeys(_sequences(table))), why=why,
-        local=tuple(sorted(local)))
+        local=tuple(sorted(local)), label=tuple(found.label))
 
 
 def _sequences(table: Table) -> Iterator[str]:
@@ -203,9 +209,9 @@ def _second_database(
             if isinstance(found, Shared):
                 yield Finding("second_database",
                               Sentence("Table %(table)s is in the database of the bind %(bind)s. Only one database is "
-                                       "replicated: its rows would be missing after a fail-over.",
+                                       "replicated, so its rows would be missing after a failover.",
                                        table=name_of(table), bind=f"{bind!r:.80}"),
-                              "Move it into the shared database, or declare it local.", name_of(table),
+                              Sentence("Move it into the shared database, or declare it local."), name_of(table),
                               why != NOT_DECLARED)
 
 
@@ -218,7 +224,8 @@ def _unknown_table(name: str, found: Shared | Local) -> TableScope:
     if found.local or found.mirrored:
         raise ConfigError(f"Table {name}, {'local' if found.local else 'mirrored'}: its columns are not known.",
                           "Describe the table in the metadata: Table(name, metadata, Column(...), ...).")
-    return TableScope(schema, table, "bulk" if found.bulk else "shared", rows=found.rows, key=tuple(found.key), why=why)
+    return TableScope(schema, table, "bulk" if found.bulk else "shared", rows=found.rows, key=tuple(found.key), why=why,
+                      label=tuple(found.label))
 
 
 # ---- validation ----
@@ -253,15 +260,15 @@ def _check_key(table: Table, found: TableScope) -> Iterator[Finding]:
         yield Finding("no_primary_key",
                       Sentence("Table %(table)s has no primary key. The passive gateway may read the whole table for "
                                "each row that is updated or deleted.", table=name_of(table)),
-                      "Give it a primary key if it grows large.", found.name, blocking=False)
+                      Sentence("Add a primary key if the table can grow large."), found.name, blocking=False)
     if found.key == tuple(column.name for column in table.primary_key):
         return
     if frozenset(found.key) not in _unique_sets(table, plain=True):
-        raise _refuse(table, "key", f"({', '.join(found.key)}) is not the columns of a unique constraint.",
+        raise _refuse(table, "key", f"no unique constraint has exactly the columns ({', '.join(found.key)}).",
                       "Add UniqueConstraint(...) with exactly these columns, not deferrable.")
     for name in found.key:
         if _columns(table)[name].nullable:
-            raise _refuse(table, "key", f"the column {name!r} may be empty.", "Make it NOT NULL.")
+            raise _refuse(table, "key", f"the column {name!r} is nullable.", "Make it NOT NULL.")
 
 
 def _check_local_columns(table: Table, found: TableScope) -> None:
@@ -272,12 +279,13 @@ def _check_local_columns(table: Table, found: TableScope) -> None:
             continue  # each database numbers the rows itself
         fills_itself = column.server_default is not None
         if not column.nullable and not fills_itself:
-            raise _refuse(table, column.name, "a local column that may not be empty and has no default in the "
-                          "database: no row of the other gateway could be stored.",
-                          "Make it nullable, or give it a server_default.")
+            raise _refuse(table, column.name,
+                          "this local column is NOT NULL and has no default in the database, so rows from the other "
+                          "gateway could not be stored.", "Make it nullable, or give it a server_default.")
         if fills_itself and any(column.name in names for names in _unique_sets(table)):
-            raise _refuse(table, column.name, "a local column with a default in a unique constraint: two rows of the "
-                          "other gateway could not be stored.", "Make it nullable without default.")
+            raise _refuse(table, column.name,
+                          "this local column has a default and is part of a unique constraint, so a second row from "
+                          "the other gateway could not be stored.", "Make it nullable without default.")
 
 
 def _check_mirrored(table: Table, found: TableScope) -> None:
@@ -289,16 +297,17 @@ def _check_mirrored(table: Table, found: TableScope) -> None:
             raise _refuse(table, "mirrored", f"{both} have the types {type_text(first)} and {type_text(other)}.",
                           "Give both the same type.")
         if first.nullable != other.nullable:
-            raise _refuse(table, "mirrored", f"only one of {both} may be empty.", "Make both nullable, or none.")
+            raise _refuse(table, "mirrored", f"only one of {both} is nullable.", "Make both nullable, or neither.")
         if first.computed is not None or other.computed is not None:
-            raise _refuse(table, "mirrored", f"{both} are not both stored.", "Do not compute them.")
+            raise _refuse(table, "mirrored", f"at least one of {both} is computed.", "Use stored columns.")
         if not _is_short(first.type):
-            raise _refuse(table, "mirrored", f"{both} may hold long values, which an update does not always carry.",
+            raise _refuse(table, "mirrored",
+                          f"{both} may hold long values, which are not replicated with every update.",
                           f"Use a type of bounded length, for example String({_SHORT_TEXT}).")
     for names in uniques:
         if frozenset(map(found.swapped, names)) not in uniques:
             raise _refuse(table, "mirrored", f"({', '.join(sorted(names))}) is unique, but not with the columns "
-                          "swapped.", "Make both unique alike, or none.")
+                          "swapped.", "Make both unique, or neither.")
 
 
 def _is_short(kind: types.TypeEngine[Any]) -> bool:
@@ -316,14 +325,15 @@ def _unique_warnings(table: Table, found: TableScope) -> Iterator[Finding]:
         if filtered <= names or not names.isdisjoint(found.local):
             continue
         if any(draws_from_sequence(_columns(table)[name]) for name in names):
-            raise _refuse(
-                table, "rows", f"({', '.join(sorted(names))}) is unique and numbered by each gateway: a shared row "
-                "would meet a local one of the same number, and stop the replication.",
-                f"Add {', '.join(sorted(filtered - names))} to that key, or declare the numbered column local.")
+            raise _refuse(table, "rows",
+                          f"({', '.join(sorted(names))}) is unique, and each gateway generates its numbers. A shared "
+                          "row would collide with a local row and stop replication.",
+                          f"Add {', '.join(sorted(filtered - names))} to that key, or declare the numbered column "
+                          "local.")
         yield Finding("unique_rows",
-                      Sentence("Table %(table)s: (%(names)s) is unique over shared and local rows together. A shared "
-                               "row that meets a local one of the other gateway stops the replication.",
-                               table=name_of(table), names=", ".join(sorted(names))),
+                      Sentence("Table %(table)s: (%(names)s) is unique across shared and local rows. Replication stops "
+                               "if a shared row collides with a local row on the other gateway.", table=name_of(table),
+                               names=", ".join(sorted(names))),
                       Sentence("Add %(filtered)s to that constraint.", filtered=", ".join(sorted(filtered - names))),
                       found.name, blocking=False)
 
@@ -341,30 +351,31 @@ def _reference_warnings(table: Table, found: TableScope, scope: Scope) -> Iterat
         if found.kind == "local":
             if other.kind != "local":
                 yield Finding("reference_from_local",
-                              Sentence("Table %(table)s, %(names)s: local rows refer to rows of %(name)s, which is "
-                                       "shared. Where the other gateway deletes such a row, the reference stays and "
-                                       "points at nothing.", table=name_of(table), names=names, name=other.name),
-                              "Look for such rows when you read the table.", field, blocking=False)
+                              Sentence("Table %(table)s, %(names)s: local rows refer to the shared table %(name)s. If "
+                                       "the other gateway deletes such a row, the reference is left dangling.",
+                                       table=name_of(table), names=names, name=other.name),
+                              Sentence("Handle dangling references when you read the table."), field, blocking=False)
         elif other.kind == "local":
-            raise _refuse(table, names, f"shared rows refer to {other.name}, which is local: on the other gateway they "
-                          "would point at nothing, or at something else.",
-                          f"Declare {other.name} shared, or this table or column local.")
+            raise _refuse(table, names,
+                          f"shared rows refer to the local table {other.name}. On the other gateway the references "
+                          "would be dangling or wrong.", f"Declare {other.name} shared, or this table or column local.")
         elif any(element.column.name in other.local and draws_from_sequence(element.column)
                  for element in constraint.elements):
-            raise _refuse(table, names, f"shared rows refer to a local number of {other.name}.",
+            raise _refuse(table, names, f"shared rows refer to a locally generated number of {other.name}.",
                           "Refer to its shared key.")
         elif other.rows and not _same_rows(constraint, found, other):
             yield Finding("reference_to_rows",
-                          Sentence("Table %(table)s, %(names)s: refers to %(name)s, of which only some rows are "
-                                   "shared (%(rows)s). A reference to a local row points at nothing on the other "
+                          Sentence("Table %(table)s, %(names)s: only some rows of the referenced table %(name)s are "
+                                   "shared (%(rows)s). A reference to a local row is left dangling on the other "
                                    "gateway.", table=name_of(table), names=names, name=other.name, rows=other.rows),
-                          "Refer to shared rows only, or share the same rows of this table.", field, blocking=False)
+                          Sentence("Refer to shared rows only, or share the same rows of this table."), field,
+                          blocking=False)
         elif other.kind == "bulk" and found.kind == "shared":
             yield Finding("reference_to_bulk",
-                          Sentence("Table %(table)s, %(names)s: refers to %(name)s, which is bulk and may lag behind. "
-                                   "After a fail-over the row referred to may be missing.",
+                          Sentence("Table %(table)s, %(names)s: the referenced table %(name)s is a bulk table and may "
+                                   "lag behind. The referenced row may be missing after a failover.",
                                    table=name_of(table), names=names, name=other.name),
-                          "Share both alike.", field, blocking=False)
+                          Sentence("Declare both tables shared, or both bulk."), field, blocking=False)
 
 
 def _same_rows(constraint: ForeignKeyConstraint, found: TableScope, other: TableScope) -> bool:

@@ -37,20 +37,21 @@ def news(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEve
 def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
     was, is_now = _copy(before), _copy(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
-        yield DataEvent("copy_begun", "info", Sentence("The first copy of %(peer)s's data has begun", peer=peer))
+        yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:
-        figures = (Sentence("%(total)s rows", total=f"{now['total']:,}"),) if now.get("total") else ()
+        figures = (Sentence("Rows: %(n)s", n=f"{now['total']:,}"),) if now.get("total") else ()
         yield DataEvent("copy_done", "info",
-                        Sentence("The first copy is complete: this gateway follows %(peer)s", peer=peer), figures)
+                        Sentence("The initial copy is complete: this gateway replicates from %(peer)s", peer=peer),
+                        figures)
     if now["error"] and now["error"] != before["error"]:
-        yield DataEvent("follow_failed", "warning", Sentence("This gateway cannot follow %(peer)s yet", peer=peer),
-                        (now["error"],))
+        yield DataEvent("follow_failed", "warning",
+                        Sentence("This gateway cannot replicate from %(peer)s yet", peer=peer), (now["error"],))
     rejoined = now.get("rejoined")
     if rejoined and rejoined != before.get("rejoined"):
         yield DataEvent("rejoined", "info",
-                        Sentence("This gateway follows %(peer)s again, after %(seconds)s s",
+                        Sentence("This gateway replicates from %(peer)s again after a resync of %(seconds)s s",
                                  peer=peer, seconds=f"{rejoined['seconds']:.1f}"),
-                        tuple(_figures(rejoined)))  # fmt: skip
+                        tuple(_figures(rejoined)))
 
 
 def _copy(following: dict[str, Any]) -> str:
@@ -63,8 +64,8 @@ def _copy(following: dict[str, Any]) -> str:
 
 
 def _figures(rejoined: dict[str, Any]) -> Iterator[str]:
-    yield f"{rejoined['kept']:,} rows went to quarantine"
-    yield f"{rejoined['replaced']:,} rows were fetched from the other gateway"
+    yield Sentence("Rows moved to quarantine: %(n)s", n=f"{rejoined['kept']:,}")
+    yield Sentence("Rows fetched from the other gateway: %(n)s", n=f"{rejoined['replaced']:,}")
     yield from rejoined["reasons"]
 
 
@@ -72,11 +73,10 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
-        count = "1 change" if more == 1 else Sentence("%(more)s changes", more=f"{more:,}")
         yield DataEvent("quarantined", "warning",
-                        Sentence("%(count)s that %(peer)s never had went to quarantine on this gateway",
-                                 count=count, peer=peer),
-                        (Sentence("%(quarantined)s wait there now", quarantined=f"{now['quarantined']:,}"),))
+                        Sentence("Changes that never reached %(peer)s were moved to quarantine on this gateway: %(n)s",
+                                 peer=peer, n=f"{more:,}"),
+                        (Sentence("Now in quarantine: %(n)s", n=f"{now['quarantined']:,}"),))
 
 
 def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
@@ -84,26 +84,18 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         return
     result = now.get("result")
     if result is None:
-        yield DataEvent("verify_failed", "warning", "The data of both gateways could not be compared", (now["error"],))
+        yield DataEvent("verify_failed", "warning", Sentence("The data of the two gateways could not be compared"),
+                        (now["error"],))
     elif result["equal"]:
         count = sum(table["rows"] for table in result["tables"])
-        yield DataEvent(
-            "verified",
-            "info",
-            Sentence("This gateway has the same data as %(peer)s", peer=peer),
-            (
-                Sentence(
-                    "%(count)s rows in %(tables)s tables, %(seconds)s s",
-                    count=f"{count:,}",
-                    tables=len(result["tables"]),
-                    seconds=f"{result['seconds']:.1f}",
-                ),
-            ),
-        )
+        figures = Sentence("Rows: %(rows)s, tables: %(tables)s, duration: %(seconds)s s", rows=f"{count:,}",
+                           tables=len(result["tables"]), seconds=f"{result['seconds']:.1f}")
+        yield DataEvent("verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer),
+                        (figures,))
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
         yield DataEvent("verify_differs", "critical",
-                        Sentence("This gateway's data differs from %(peer)s's", peer=peer),
+                        Sentence("The data of this gateway and %(peer)s differs", peer=peer),
                         tuple(_differences(differing)))
 
 
@@ -111,6 +103,11 @@ def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:
     for table in tables[:TABLES_NAMED]:
         keys = "; ".join(", ".join(key) for key in table["differing"][:5])
         count = table.get("differing_rows", 0)
-        yield f"{table['table']}: {keys or (f'{count:,} rows' if count else 'rows that never stood still')}"
+        if keys:
+            yield f"{table['table']}: {keys}"
+        elif count:
+            yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
+        else:
+            yield Sentence("%(table)s: some rows changed too often to be compared", table=table["table"])
     if len(tables) > TABLES_NAMED:
-        yield f"and {len(tables) - TABLES_NAMED:,} more tables"
+        yield Sentence("More tables: %(n)s", n=f"{len(tables) - TABLES_NAMED:,}")

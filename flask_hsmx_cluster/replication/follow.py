@@ -1,4 +1,4 @@
-"""The passive gateway begins to follow the active one: by an initial copy, or by a rejoin."""
+"""Starts replication on the passive gateway, by an initial copy or a resync."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from typing import Any, Final
 import psycopg
 from psycopg import sql
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
 from ..logs import Trouble
+from ..sentence import Sentence
 from . import rejoin, subscriptions, timelines
 from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
@@ -23,7 +24,7 @@ from .promotion import Fork
 from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
-from .task import BackgroundTask
+from .task import BackgroundTask, outcome_of
 
 #: How long open transactions of the peer are waited for, s.
 TIMEOUT_S: Final = 600.0
@@ -36,10 +37,10 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
     """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
 
     :param system: identifier of the peer's database, stored as the source of this copy.
-    :raises DatabaseFailure: it was interrupted; it can be begun again.
+    :raises DatabaseFailure: it was interrupted; it can be repeated.
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
-    with failures("The other gateway's data cannot be copied"):
+    with failures(Sentence("The other gateway's data cannot be copied")):
         _first_copy(gateways, scope, system, progress)
 
 
@@ -55,15 +56,15 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
-    progress.step = "keeps this gateway's own data aside"
+    progress.step = Sentence("Archiving this gateway's own data")
     _archive(own, tables)
     timelines.note(own, peer)  # the peer's record may refer to another database
-    progress.step = "waits for open transactions of the other gateway"
+    progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
             subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
         with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", TIMEOUT_S) as seen:
-            progress.step = "copies the other gateway's data"
+            progress.step = Sentence("Copying the other gateway's data")
             began = time.monotonic()
 
             def report(done: Amount) -> None:
@@ -79,11 +80,11 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             copy.run(seen)
             wait_for_flush(peer, seen.position)
     except psycopg.errors.LockNotAvailable:
-        raise DatabaseFailure(
-            "A transaction on the active gateway has been open for too long, or one here holds a shared table.",
-            "End it, or wait for its end; the copy is begun again by itself.",
-        ) from None
-    progress.step, progress.left_s = "makes the indexes of the copied data", None
+        raise DatabaseFailure(Sentence("A transaction on the active gateway has been open for too long, or a "
+                                       "transaction on this gateway locks a shared table."),
+                              Sentence("End the transaction or wait for it to finish. The copy then restarts "
+                                       "automatically.")) from None
+    progress.step, progress.left_s = Sentence("Building indexes"), None
     complete_indexes(own, gateways.open_own, ours)
     subscriptions.make_slots(own, scope, gateways.peer_id)
     for name in subscriptions.subscriptions(scope):
@@ -130,7 +131,7 @@ def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
 class Progress:
     """The progress of an initial copy or a rejoin.
 
-    :param step: what is being done, in words; "" when nothing is.
+    :param step: the current step in words; "" before the first and after the last.
     :param copying: this is an initial copy, so the local data is incomplete until it ends.
     :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
         bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
@@ -177,7 +178,7 @@ class Following(BackgroundTask):
 
     :param open_connection: to this gateway's database.
     :param scope: what is shared at present.
-    :param require_same: raises where this gateway's tables cannot take what the peer's hold.
+    :param require_same: raises if this gateway's tables cannot store the peer's rows.
     :param follows: called when the subscriptions stream.
     """
 
@@ -194,7 +195,7 @@ class Following(BackgroundTask):
         self._scope = scope
         self._follows = follows
         self._progress = Progress()
-        self._trouble = Trouble(log, "The other gateway is followed again")
+        self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
     def state(self) -> dict[str, Any]:
         under_way = self.under_way()  # first: a task that has ended has left its error
@@ -202,13 +203,13 @@ class Following(BackgroundTask):
 
     def begin(self, other: Other) -> dict[str, Any]:
         if not self.under_way():
-            self._progress = Progress("begins")
+            self._progress = Progress()
             self._start(lambda: self._follow(other, self._progress))
         return self.state()
 
     def _follow(self, other: Other, progress: Progress) -> None:
         try:
-            with self._open() as own, other.connect() as peer:
+            with failures(Sentence("Replication cannot be started")), self._open() as own, other.connect() as peer:
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
                 self._require_same(own, peer)
                 if fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
@@ -225,12 +226,10 @@ class Following(BackgroundTask):
 
     def _failed(self, error: Exception) -> dict[str, Any]:
         """Log through ``Trouble``, because the agent keeps retrying."""
-        if isinstance(error, ClusterError):
-            self._trouble.failed(f"The other gateway cannot be followed yet: {error.message}")
-            return super()._failed(error)
-        reason = (str(error).strip() or type(error).__name__).splitlines()[0]
-        self._trouble.failed(f"The other gateway cannot be followed yet: {reason}", unexpected=True)
-        return {"error": reason}
+        expected = isinstance(error, ClusterError)
+        self._trouble.failed(f"Replication from the other gateway cannot start yet: {cause_of(error)}",
+                             unexpected=not expected)
+        return outcome_of(error)
 
     def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
         scope, fork = self._scope(), other.fork
@@ -243,4 +242,4 @@ class Following(BackgroundTask):
             "ways": done.ways, "reasons": done.reasons, "kept": done.kept, "replaced": done.replaced,
             "seconds": round(done.seconds, 3),
         }  # fmt: skip
-        log.debug("This gateway has joined again: %s", progress.rejoined)
+        log.debug("Resync finished: %s", progress.rejoined)

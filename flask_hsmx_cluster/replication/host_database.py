@@ -107,8 +107,8 @@ def url_of(db: Any) -> str | None:
             engine = db.engines[bind] if bind else db.engine
         except RuntimeError:
             raise ConfigError(
-                f"The db given to HSMXCluster is not set up for the app {current_app.name!r}.",
-                "Call db.init_app(app), too, and give the db that the models use.",
+                f"The db passed to HSMXCluster is not set up for the app {current_app.name!r}.",
+                "Call db.init_app(app), and pass the db that the models use.",
             ) from None
     return str(engine.url.render_as_string(hide_password=False))
 
@@ -122,9 +122,8 @@ def _bind(db: Any) -> str | None:
     if not hasattr(type(db), "engines") or current_app.config.get("SQLALCHEMY_DATABASE_URI") or None in binds:
         return None
     if len(binds) > 1:
-        raise ConfigError(
-            f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
-            f"Set {ConfigVars.DATABASE_URL} to the URL of the one that is shared, and give its tables to HSMXCluster: "
-            "metadata=db.metadatas[...].",
-        )
+        raise ConfigError(f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the "
+                          "default one.",
+                          f"Set {ConfigVars.DATABASE_URL} to the URL of the shared database, and pass its tables to "
+                          "HSMXCluster: metadata=db.metadatas[...].")
     return next(iter(binds), None)

@@ -27,7 +27,7 @@ RANGE_PAGES: Final = 4096
 #: Write buffer, bytes: PostgreSQL delivers one row at a time.
 BLOCK: Final = 1 << 16
 #: From this size a table's indexes are rebuilt after the copy, pages.
-INDEXED_ANEW: Final = 1024
+REINDEX_PAGES: Final = 1024
 
 _PAGES: Final = b"""
 SELECT coalesce(max(pg_relation_size(oid)), 0) / current_setting('block_size')::int,
@@ -94,7 +94,7 @@ class Copy:
             oids = [relation.oid for relation in table.relations]
             pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
             whole = readable and not checked_once(table, here)  # else one connection copies it
-            if pages < INDEXED_ANEW:
+            if pages < REINDEX_PAGES:
                 rows = peer.execute(sql.SQL("SELECT count(*) FROM {} AS t").format(Rows(table).source)).fetchall()[0][0]
             elif not table.rows and not here.local:
                 self._large += (relation.oid for relation in here.relations)

@@ -20,7 +20,7 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..settings.model import Settings
 from . import peer_replies, preflight
 from .alarms import DataChecks
@@ -51,11 +51,11 @@ COMPARE_INTERVAL_S = 1.0
 FACTS_INTERVAL_S = 10.0
 #: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
 ASK_S, ASK_AGAIN_S = 3.0, 15.0
-#: A hand-over refuses writes only after the other gateway has confirmed one within this time, s.
-REHEARSED_S = 0.1
-#: It is given this long to do so, s; each single write is waited for this long.
-MAX_REHEARSE_S, MAX_REHEARSAL_S = 5.0, 1.0
-REHEARSE_INTERVAL_S = 0.1
+#: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
+WARM_S = 0.1
+#: Timeouts of that warm-up, and of each of its writes, s.
+MAX_WARM_UP_S, MAX_CONFIRM_S = 5.0, 1.0
+WARM_UP_INTERVAL_S = 0.1
 LINK_INTERVAL_S = 0.5
 
 
@@ -74,7 +74,7 @@ class DataLinks:
         self._had_at: dict[str, float] = {}
 
     def former(self, peer: str, addresses: Sequence[str], there: Sequence[str], now: float) -> list[str]:
-        """Return addresses from which the other gateway may come still, although it has others.
+        """Return the peer's previous addresses, from which it may still connect.
 
         :param peer: its node id.
         :param addresses: those that it has by the settings in force here.
@@ -106,12 +106,12 @@ class DataLinks:
 
 
 def database_is_prepared(state_dir: str) -> bool:
-    """Return whether the database has been made ready, and so is to be shared."""
+    """Return whether the database is prepared, and therefore shared."""
     return (Path(state_dir) / CREDENTIALS).exists()
 
 
 class ReplicationManager(WorkerManager[ReplicatorProcess]):
-    """Keeps the replicator set up as the settings in force demand, and lets a passive gateway follow.
+    """Configures the replicator from the applied settings, and starts replication on a passive gateway.
 
     A database that is prepared after the agent's start is noticed.
     """
@@ -144,10 +144,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- jobs -------------------------------------------------------------------------------------------------
 
     def periodic_jobs(self) -> Periodic:
-        return {"replication: set-up": (lambda: SET_UP_INTERVAL_S if self.shared else NOTICE_INTERVAL_S, self.set_up)}
+        name = Sentence("replication: set-up")
+        return {name: (lambda: SET_UP_INTERVAL_S if self.shared else NOTICE_INTERVAL_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
-        """Call back once it is noticed that the database is shared; at once if it is: till then no other job runs."""
+        """Call back as soon as the database is shared. No other job runs before that."""
         if self.shared:
             call()
         else:
@@ -156,11 +157,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
-            "replication: positions": (TEND_INTERVAL_S, self.tend),
-            "replication: follow": (FOLLOW_INTERVAL_S, self.follow),
-            "replication: checks": (CHECK_INTERVAL_S, self.check),
-            "replication: compare declarations": (COMPARE_INTERVAL_S, self.compare),
-            "replication: link": (LINK_INTERVAL_S, self.choose_link),
+            Sentence("replication: positions"): (TEND_INTERVAL_S, self.tend),
+            Sentence("replication: follow"): (FOLLOW_INTERVAL_S, self.follow),
+            Sentence("replication: checks"): (CHECK_INTERVAL_S, self.check),
+            Sentence("replication: compare declarations"): (COMPARE_INTERVAL_S, self.compare),
+            Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_link),
         }
 
     @property
@@ -169,9 +170,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return self._worker.shared
 
     def notice(self) -> bool:
-        """Look whether the database has been prepared meanwhile, and return whether it is shared."""
+        """Check whether the database has been prepared by now, and return whether it is shared."""
         if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
-            log.info("The database has been prepared: from now on it is shared")
+            log.info("The database has been prepared and is now shared")
             self._worker.shared = self._reapply_due = True
             self._when_shared()
         return self._worker.shared
@@ -181,9 +182,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self.set_up()
 
     def set_up(self) -> str:
-        """Start the replicator if it does not run, and tell it what has changed."""
+        """Start the replicator if necessary, and send it the changed configuration."""
         if not self.notice():
-            return "the database is not prepared, and so not shared"
+            return Sentence("the database is not shared")
         with self._setting_up():
             result = self._set_up()
         if self._reapply_due:
@@ -197,7 +198,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         heads = self._cluster.heads()
         if heads is None:
             if self._creating:
-                return "a cluster is being created"
+                return Sentence("a cluster is being created")
             # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
             verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
             if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
@@ -205,7 +206,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._in_force = self._peer_facts = None
                 self._parted = verb
             self._checks.forget()
-            return "not in a cluster"
+            return Sentence("not in a cluster")
         wanted = self._wanted(found.dsn, self._peer(), link_addresses(heads.applied.settings, self._cluster.node_id))
         if wanted != self._in_force:
             keep = self._cluster.role() == "active" or self._in_force is None
@@ -213,7 +214,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._configure(wanted, 60.0, keep_lease=keep)
             self._worker.ask("check", passive=self._cluster.role() == "passive")
         self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
-        return "in force"
+        return Sentence("OK")
 
     def _renew(self, checked: Mapping[str, Any]) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
@@ -223,9 +224,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     @contextmanager
     def ready_alone(self) -> Iterator[None]:
-        """Be ready before this gateway becomes active as the first one of a new cluster, where the data is shared.
+        """Set up a shared database before this gateway becomes active in a cluster that it creates.
 
-        :raises ClusterError: the database is not as it has to be.
+        :raises ClusterError: the database does not meet the requirements.
         """
         if not self.notice():
             yield
@@ -300,7 +301,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Run the replicator's periodic work for the role, and fetch its report."""
         if self._in_force is None:
             self.update_alarms()
-            return self._problem.message if self._problem else "not set up yet"
+            return self._problem.message if self._problem else Sentence("not set up yet")
         peer = self._cluster.heartbeat.snapshot()["peer"]
         role = self._cluster.role()
         try:
@@ -316,28 +317,28 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             raise
         finally:
             self.update_alarms()
-        return "synchronous" if self._shown["synchronous_standby"] else "in order"
+        return Sentence("synchronous") if self._shown["synchronous_standby"] else Sentence("OK")
 
     def follow(self) -> str:
-        """On the passive gateway: begin to follow the active one, if nothing is followed yet."""
+        """On the passive gateway: start replication unless it is running."""
         if self._in_force is None or self._in_force["peer"] is None:
-            return "no other gateway"
+            return Sentence("no other gateway")
         if self._cluster.role() != "passive":
-            return "this gateway is not passive"
+            return Sentence("this gateway is not passive")
         shown = self._shown
         if shown.get("following", {}).get("under_way"):
             return str(shown["following"]["step"])
         if shown.get("follows") and not shown["following"]["error"]:
-            return "follows"
+            return Sentence("replicating")
         fork = peer_replies.fork(self._rpc.ask("data_fork", 5.0))
         if fork["role"] != "active":
-            return "the other gateway is not active"
+            return Sentence("the other gateway is not active")
         self._worker.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
         self._shown = self._worker.ask("look")
-        return "begins to follow"
+        return Sentence("starting replication")
 
     def first_steps(self) -> list[Finding]:
-        """After joining: wait until the jobs have begun the first copy; return what keeps them from it."""
+        """After joining: wait for the initial copy to start, and return what prevents it."""
         if not self.notice():
             return []
         deadline = time.monotonic() + FIRST_STEPS_S
@@ -348,31 +349,33 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             time.sleep(FIRST_STEPS_INTERVAL_S)
         status = self.status()
         following = status.get("following", {})
-        why = status["problem"] or following.get("error") or following.get("step") or "nothing was copied yet"
+        why = status["problem"] or following.get("error") or following.get("step")
+        why = why or Sentence("nothing has been copied yet")
+        retried = Sentence("The gateway retries automatically. `flask cluster status` shows the progress.")
         return [Finding(
             "not_following",
-            Sentence("The data of the other gateway is not replicated to this one yet: %(why)s", why=why),
-            status["remedy"] or following.get("remedy") or "It is tried again by itself: see `flask cluster status`.",
+            Sentence("The other gateway's data is not replicated to this gateway yet: %(why)s", why=why),
+            status["remedy"] or following.get("remedy") or retried,
             blocking=False,
         )]
 
     def check(self) -> str:
         """Check the database for effects of a migration, an operator or a full disk."""
         if self._in_force is None:
-            return "not set up yet"
+            return Sentence("not set up yet")
         found = self._checks.run(self._cluster.role())
         with self._lock:
             self._renew(found)
         if found["error"]:
             raise RequestRefused(found["error"])
-        words = [*found["done"], f"{len(found['findings'])} findings" if found["findings"] else ""]
-        return "; ".join(filter(None, words)) or "in order"
+        findings = Sentence("findings: %(n)s", n=len(found["findings"])) if found["findings"] else ""
+        return joined([*found["done"], findings], "; ") or Sentence("OK")
 
     def choose_link(self) -> str:
         """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
         peer = self._in_force["peer"] if self._in_force else None
         if peer is None:
-            return "no other gateway"
+            return Sentence("no other gateway")
         paths = self._cluster.heartbeat.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
@@ -380,29 +383,29 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
             self._worker.ask("reach", addresses=order)
-        return f"by {order[0]}"
+        return Sentence("via %(address)s", address=order[0])
 
     def compare(self) -> str:
         """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
         if self._in_force is None or self._in_force["peer"] is None:
             self._checks.peer_silent(gone=True)
-            return "no other gateway"
+            return Sentence("no other gateway")
         try:
             if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
                 self._checks.last_sent = alarms
                 self._rpc.ask("data_alarms", 3.0, alarms=alarms)
             if (now := boot_time_s()) - self._facts_at < FACTS_INTERVAL_S:
-                return "compared"
+                return Sentence("OK")
             self._facts_at = now
             facts = peer_replies.facts(self._rpc.ask("data_facts", 3.0))
         except PeerUnavailable as error:
             self._checks.peer_silent()
-            return f"not yet: {error.message}"
+            return error.message
         self._checks.take_peer_facts(facts)
         with self._lock:
             if self._peer_facts is not None:
                 self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
-        return "compared"
+        return Sentence("OK")
 
     def update_alarms(self) -> None:
         problem = self._problem or self._unseen
@@ -432,7 +435,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return list(preflight.check_own(gateway))
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
-        """Return how some shared tables look here, by name.
+        """Return the layouts of the named shared tables.
 
         :raises ClusterError: the database does not answer.
         """
@@ -458,37 +461,42 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._ensure_running()
             return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
 
-    # -- before a hand-over ---------------------------------------------------------------------------------
+    # -- before a requested failover -------------------------------------------------------------------------
 
-    def rehearse_handover(self) -> None:
-        """On the active gateway, before a hand-over that an operator wants: see whether the other one keeps up.
+    def warm_up_handover(self) -> None:
+        """On the active gateway, before a requested failover: wait until the peer confirms writes quickly.
 
-        Writes go on meanwhile. Where the database itself is in no order, a hand-over needs no confirmation.
+        Writes continue meanwhile. If the database itself has failed, the failover needs no confirmation.
 
-        :raises RequestRefused: it does not.
+        :raises RequestRefused: the peer does not keep up.
         """
         if self._in_force is None or self._cluster.role() != "active":
             return
-        deadline = time.monotonic() + MAX_REHEARSE_S
+        deadline = time.monotonic() + MAX_WARM_UP_S
         while True:
             try:
-                answer = self._worker.ask("confirm", MAX_REHEARSE_S, patience_s=MAX_REHEARSAL_S)
+                answer = self._worker.ask("confirm", MAX_WARM_UP_S, patience_s=MAX_CONFIRM_S)
             except ClusterError as error:
-                log.warning("The hand-over is not rehearsed: %s", error.message)
+                log.warning("The failover proceeds without a test write: %s", error.message)
                 return
-            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < REHEARSED_S):
+            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < WARM_S):
                 return
             if time.monotonic() > deadline:
                 break
-            time.sleep(REHEARSE_INTERVAL_S)
+            time.sleep(WARM_UP_INTERVAL_S)
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
-        took = "took" if answer["confirmed"] else "was waited for in vain for"
-        raise RequestRefused(Sentence("%(name)s confirms writes too slowly for a hand-over: the last one %(took)s "
-                                      "%(seconds)s s, and for %(limit)s s none took less than %(rehearsed_s)s s.",
-                                      name=peer.name if peer else "The other gateway", took=took,
-                                      seconds=f"{answer['took_s']:.2f}", limit=f"{MAX_REHEARSE_S:.0f}",
-                                      rehearsed_s=REHEARSED_S),
-                             "No write was refused. See whether its database follows, and repeat when it is less busy.")
+        name, seconds = peer.name if peer else Sentence("The other gateway"), f"{answer['took_s']:.2f}"
+        slow = Sentence("%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than "
+                        "%(fast)s s.", name=name, limit=f"{MAX_WARM_UP_S:.0f}", fast=WARM_S)
+        if answer["confirmed"]:
+            last = Sentence("The last write took %(seconds)s s.", seconds=seconds)
+        else:
+            last = Sentence("The last write was still unconfirmed after %(seconds)s s.", seconds=seconds)
+        raise RequestRefused(joined([slow, last]),
+                             Sentence("No write was refused. Check that replication is running, and try again when the "
+                                      "gateways are less busy."))
+
+    rehearse_handover = warm_up_handover
 
     # -- status and the peer's requests -------------------------------------------------------------------------
 
@@ -505,7 +513,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return str(self._shown.get("directory", ""))
 
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
-        """Can both databases be reached over links that are to change?
+        """Check that both databases are reachable over the links that will change.
 
         :param routes: by kind of link, with the new addresses.
         :param peer: name of the other gateway.
@@ -524,16 +532,16 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _credentials(self) -> Credentials:
         found = Credentials.load(Path(self._cluster.config.state_dir) / CREDENTIALS)
         if found is None:
-            raise RequestRefused(
-                "This gateway's database has not been prepared.", "Run `flask cluster database prepare` on it."
-            )
+            raise RequestRefused(Sentence("This gateway's database has not been prepared."),
+                                 Sentence("Run `flask cluster database prepare` as root."))
         return found
 
     def _on_alarms(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         try:
             alarms = [peer_replies.alarm(alarm) for alarm in arguments["alarms"][:8]]
         except (KeyError, TypeError):
-            raise RequestRefused("The alarms cannot be read.", "Are both gateways up to date?") from None
+            raise RequestRefused(Sentence("The alarms cannot be read."),
+                                 Sentence("Check that both gateways run the same firmware.")) from None
         self._checks.take_peer_alarms(alarms)
         return {}
 

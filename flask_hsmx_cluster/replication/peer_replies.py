@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Annotated, Any, NotRequired, TypedDict
 
 from ..errors import RequestRefused
+from ..sentence import Sentence
 from ..settings import values
 from ..settings.values import Constraint, Integer, Json, PortNumber, matches, max_length, printable
 from .scope import MAX_TABLES
@@ -32,6 +33,7 @@ _TASK = {"under_way": bool, "error": str, "began_at": str, "ended_at": str}
 ROW: Any = record(
     id=int, text=str, batch=str, source_node=str, term=int, end_lsn=str, committed_at=str, kept_at=str, schema_name=str,
     table_name=str, operation=str, state=str, note=str, shortened=bool, key=_Values, new_row=_Values, old_row=_Values,
+    label=NotRequired[str],
 )  # fmt: skip
 PAGE = record(rows=list[ROW], after=int | None)
 #: Further fields of a page, unless it is for an export.
@@ -101,4 +103,5 @@ def _printable(value: Any) -> str:
 
 
 def unreadable() -> RequestRefused:
-    return RequestRefused("What the other gateway says of its data cannot be read.", "Are both gateways up to date?")
+    return RequestRefused(Sentence("The other gateway's reply about its data cannot be read."),
+                          Sentence("Check that both gateways run the same firmware."))

@@ -43,8 +43,8 @@ class MalformedMessage(ClusterError):
 
     def __init__(self, what: str) -> None:
         super().__init__(
-            f"PostgreSQL's replication stream could not be read: {what}.",
-            "Check that both gateways run PostgreSQL 15 or newer and the same version of the software.",
+            Sentence("PostgreSQL's replication stream could not be read: %(what)s.", what=what),
+            Sentence("Check that both gateways run PostgreSQL 15 or newer and the same firmware."),
         )
 
 
@@ -183,7 +183,7 @@ def _moment(microseconds: int) -> datetime:
     try:
         return _EPOCH + timedelta(microseconds=microseconds)
     except OverflowError:
-        raise MalformedMessage("a commit time outside the calendar") from None
+        raise MalformedMessage(Sentence("a commit time is out of range")) from None
 
 
 class Decoder:
@@ -217,7 +217,7 @@ class Decoder:
         :raises MalformedMessage: it is invalid or refers to an unknown relation.
         """
         if not data:
-            raise MalformedMessage("an empty message")
+            raise MalformedMessage(Sentence("an empty message"))
         data = bytes(data)
         decoder = self._decoders.get(data[0])
         if decoder is None:
@@ -238,7 +238,7 @@ class Decoder:
         try:
             return self._relations[relation_id]
         except KeyError:
-            raise MalformedMessage(Sentence("a change of table %(relation_id)s, which was not described before",
+            raise MalformedMessage(Sentence("a change to the unknown table %(relation_id)s",
                                             relation_id=relation_id)) from None
 
     @staticmethod
@@ -340,20 +340,20 @@ class Decoder:
 
 def _ends(data: bytes, position: int) -> None:
     if len(data) != position:
-        raise MalformedMessage(Sentence("a message of kind %(data)s of %(count)s bytes instead of %(position)s",
+        raise MalformedMessage(Sentence("a message of kind %(data)s with %(count)s bytes instead of %(position)s",
                                         data=chr(data[0]), count=len(data), position=position))
 
 
 def _marks(data: bytes, position: int, allowed: bytes) -> None:
     if data[position] not in allowed:
-        raise MalformedMessage(Sentence("a message of kind %(data)s with the row mark %(other_data)s",
-                                        data=chr(data[0]), other_data=f"{data[position]:#04x}"))
+        raise MalformedMessage(Sentence("a message of kind %(data)s with the row marker %(marker)s", data=chr(
+            data[0]), marker=f"{data[position]:#04x}"))
 
 
 def _name(data: bytes, position: int) -> tuple[str, int]:
     end = data.find(b"\0", position, position + MAX_NAME_LENGTH + 1)
     if end < 0:
-        raise MalformedMessage(Sentence("a message of kind %(data)s with a name that does not end", data=chr(data[0])))
+        raise MalformedMessage(Sentence("a message of kind %(data)s with an unterminated name", data=chr(data[0])))
     return data[position:end].decode(), end + 1
 
 
@@ -368,8 +368,8 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
     count = _column_count(data, position)
     if count != len(relation.columns):
-        raise MalformedMessage(Sentence("a row of %(count)s columns for %(table)s with %(columns)s",
-                                        count=count, table=relation.table, columns=len(relation.columns)))
+        raise MalformedMessage(Sentence("a row of %(count)s columns for %(table)s, which has %(columns)s", count=count,
+                                        table=relation.table, columns=len(relation.columns)))
     position += 2
     total = len(data)
     values: list[Value] = []
@@ -379,7 +379,7 @@ def _row(data: bytes, position: int, relation: Relation, most: int = MAX_COLUMNS
             start = position + 5
             position = start + int.from_bytes(data[position + 1 : start])
             if position > total or position - start > MAX_VALUE:
-                raise MalformedMessage(Sentence("a value of %(table)s that ends behind its message",
+                raise MalformedMessage(Sentence("a value of %(table)s that extends beyond its message",
                                                 table=relation.table))
             values.append(data[start:position].decode())
         elif kind == 0x6E:  # n: NULL

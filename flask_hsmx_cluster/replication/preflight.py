@@ -1,6 +1,6 @@
 """Preflight checks of both databases. As in :mod:`..preflight.checks`, facts are collected first, then evaluated.
 
-``docs/preflight.md`` lists the checks, and ``docs/database.md`` the requirements for PostgreSQL.
+``docs/database.md`` lists the requirements for PostgreSQL.
 """
 
 from __future__ import annotations
@@ -10,15 +10,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Annotated, Any
 
-from ..errors import ClusterError, Finding
+from ..errors import ClusterError, Finding, cause_of
 from ..peer.http_client import PeerRoute
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..settings.values import PortNumber, Text, between, matches, max_length, printable, read
 from .peer_replies import record
 from .scope import MAX_TABLES
 from .table_schema import Layout, differences
 
-PREPARE = "Run `flask cluster database prepare` as root on it, and repeat."
 #: Disk space that must remain free after the copy, bytes.
 SPARE_BYTES = 256 * 1024 * 1024
 #: Timeout of the port probe, s.
@@ -85,7 +84,8 @@ def identified(facts: DatabaseFacts | None, node_id: str) -> DatabaseFacts | Non
 
 def unknown(error: ClusterError) -> DatabaseFacts:
     """Return the facts of a database that does not answer."""
-    finding = Finding("database_silent", error.message, error.remedy or "See whether PostgreSQL runs, and its log.")
+    finding = Finding("database_silent", error.message,
+                      error.remedy or Sentence("Check that PostgreSQL is running, and check its log."))
     return DatabaseFacts(5432, 0, "0", {}, 0, None, (finding,))
 
 
@@ -103,8 +103,8 @@ class GatewayData:
 def check_own(gateway: GatewayData) -> Iterator[Finding]:
     """Yield a gateway's own findings, labelled with its name."""
     for finding in gateway.database.findings if gateway.database else ():
-        text, remedy = (words.replace("this gateway", gateway.name) for words in (finding.text, finding.remedy))
-        yield replace(finding, text=f"{gateway.name}: {text}", remedy=remedy)
+        yield replace(finding, text=joined([gateway.name, finding.text], ": "),
+                      remedy=Sentence("On %(name)s: %(remedy)s", name=gateway.name, remedy=finding.remedy))
 
 
 def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
@@ -115,38 +115,39 @@ def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
     if here is None or there is None:
         unprepared, prepared = (joiner, creator) if here is None else (creator, joiner)
         yield Finding("database_not_shared",
-                      Sentence("%(name)s shares its data, and the database of %(unprepared)s is not prepared for that.",
-                               name=prepared.name, unprepared=unprepared.name),
-                      PREPARE.replace("on it", f"on {unprepared.name}"))
+                      Sentence("%(name)s shares its database, but the database of %(unprepared)s is not prepared for "
+                               "replication.", name=prepared.name, unprepared=unprepared.name),
+                      Sentence("Run `flask cluster database prepare` as root on %(name)s, then try again.",
+                               name=unprepared.name))
         return
     if not here.version or not there.version:
         return  # an unreachable database is already reported
     if here.version // 10000 != there.version // 10000:
-        yield Finding("database_versions_differ",
-                      Sentence("%(name)s has PostgreSQL %(version)s, %(creator)s has %(there)s.", name=joiner.name,
-                               version=here.version // 10000, creator=creator.name, there=there.version // 10000),
-                      "They work together; bring both to the same version soon.", blocking=False)
+        yield Finding(
+            "database_versions_differ",
+            Sentence("%(name)s has PostgreSQL %(version)s, and %(creator)s has PostgreSQL %(there)s.", name=joiner.name,
+                     version=here.version // 10000, creator=creator.name, there=there.version // 10000),
+            Sentence("The two versions work together. Install the same version on both gateways soon."), blocking=False)
     yield from check_scopes(joiner.name, _declared(here), creator.name, _declared(there))
     yield from _space(joiner.name, here, there)
 
 
 def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]) -> Iterator[Finding]:
-    """Do both gateways declare the same tables to be shared, in the same way?
+    """Check that both gateways share the same tables, with the same declarations.
 
     :param own: the digest of each table's declaration.
     """
-    words = [
-        f"only {own_name} shares {listed(own.keys() - peer.keys())}" if own.keys() - peer.keys() else "",
-        f"only {peer_name} shares {listed(peer.keys() - own.keys())}" if peer.keys() - own.keys() else "",
-    ]
+    only = ((own_name, own.keys() - peer.keys()), (peer_name, peer.keys() - own.keys()))
+    words = [Sentence("only %(name)s shares %(tables)s", name=name, tables=listed(tables))
+             for name, tables in only if tables]
     if otherwise := {name for name in own.keys() & peer.keys() if own[name] != peer[name]}:
-        words.append(f"they declare {listed(otherwise)} differently")
-    if found := "; ".join(filter(None, words)):
+        words.append(Sentence("they declare %(tables)s differently", tables=listed(otherwise)))
+    if words:
         yield Finding("scopes_differ",
                       Sentence("%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
-                               own_name=own_name, peer_name=peer_name, found=found),
-                      "Bring both to the same firmware and restart their agents; `flask cluster coverage` shows what "
-                      "is shared.")
+                               own_name=own_name, peer_name=peer_name, found=joined(words, "; ")),
+                      Sentence("Install the same firmware on both gateways and restart their agents. `flask cluster "
+                               "coverage` shows what is shared."))
 
 
 def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
@@ -158,7 +159,7 @@ def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
 def check_layouts(
     joiner: str, own: Mapping[str, Layout], creator: str, peer: Mapping[str, Layout]
 ) -> Iterator[Finding]:
-    """Can the creator's rows be stored on the joiner?
+    """Check that the joiner can store the creator's rows.
 
     :param own: of the joiner, by name.
     """
@@ -169,20 +170,21 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
     """Probe the peer's PostgreSQL over each link. It answers although it accepts no login yet."""
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
+            link = Sentence("sync link") if kind == "sync" else Sentence("backup link")
             yield Finding("database_unreachable",
                           Sentence("The database of %(name)s cannot be reached at %(remote)s, TCP port %(port)s, over "
-                                   "the %(kind)s link: %(why)s.",
-                                   name=name, remote=route.remote, port=port, kind=kind, why=why),
-                          Sentence("Let %(local)s reach TCP port %(port)s in the firewall of %(name)s; `flask cluster "
-                                   "database prepare --listen %(remote)s` lets PostgreSQL listen there.",
-                                   local=route.local, port=port, name=name, remote=route.remote))
+                                   "the %(link)s: %(why)s.", name=name, remote=route.remote, port=port, link=link,
+                                   why=why),
+                          Sentence("Allow %(local)s to reach TCP port %(port)s in the firewall of %(name)s. To make "
+                                   "PostgreSQL listen on that address, run `flask cluster database prepare --listen "
+                                   "%(remote)s`.", local=route.local, port=port, name=name, remote=route.remote))
 
 
 def listed(names: Sequence[str] | set[str]) -> str:
-    """Return names in words, the first few."""
+    """Return the first few names as a list in words."""
     ordered = sorted(name.removeprefix("public.") for name in names)
-    more = f" and {len(ordered) - MAX_NAMES_SHOWN} more" if len(ordered) > MAX_NAMES_SHOWN else ""
-    return ", ".join(ordered[:MAX_NAMES_SHOWN]) + more
+    shown, more = ", ".join(ordered[:MAX_NAMES_SHOWN]), len(ordered) - MAX_NAMES_SHOWN
+    return Sentence("%(names)s and %(n)s more", names=shown, n=more) if more > 0 else shown
 
 
 def layouts_from(data: Any) -> dict[str, Layout]:
@@ -200,10 +202,10 @@ def _space(name: str, here: DatabaseFacts, there: DatabaseFacts) -> Iterator[Fin
     needed = 2 * there.shared_bytes + here.shared_bytes + SPARE_BYTES
     if here.free_bytes is not None and here.free_bytes < needed:
         yield Finding("database_space",
-                      Sentence("%(name)s has %(free_bytes)s free for its database, and the first copy may take "
-                               "%(needed)s.",
-                               name=name, free_bytes=_megabytes(here.free_bytes), needed=_megabytes(needed)),
-                      Sentence("Free some space on %(name)s, or give its PostgreSQL a larger disk.", name=name))
+                      Sentence("%(name)s has %(free_bytes)s free for its database, but the initial copy may need "
+                               "%(needed)s.", name=name, free_bytes=_megabytes(here.free_bytes),
+                               needed=_megabytes(needed)),
+                      Sentence("Free some disk space on %(name)s, or move its PostgreSQL to a larger disk.", name=name))
 
 
 def _megabytes(size: int) -> str:
@@ -224,5 +226,5 @@ def _silent(route: PeerRoute, port: int) -> str:
             connection.sendall(_TLS_REQUEST)
             answer = connection.recv(1)
     except OSError as error:
-        return error.strerror or str(error)
-    return "" if answer == b"S" else "what answers is no PostgreSQL with TLS"
+        return cause_of(error)
+    return "" if answer == b"S" else Sentence("the server there is not PostgreSQL with TLS")

@@ -21,6 +21,7 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
+from ..sentence import Sentence
 from ..settings.values import Address
 from .access import (
     PEER_CERTIFICATE,
@@ -120,8 +121,9 @@ def prepare(
     restart = _settings(connection, addresses, changes)
     make_roles(connection, changes)
     if write_access(connection, present_access(connection) or ()):
-        changes.append(Change("pg_hba.conf", "", f"{AGENT_ROLE} by the Unix socket only, "
-                              f"{PEER_ROLE} from no address until the gateways are paired"))
+        changes.append(Change("pg_hba.conf", "",
+                              f"{AGENT_ROLE} only over the Unix socket, {PEER_ROLE} from no address until the gateways "
+                              "are paired"))
     dsn = _login(connection, database, stored, changes)
     return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
 
@@ -145,7 +147,7 @@ def _certificate(connection: Connection, changes: list[Change]) -> str:
         # A crash in between leaves a mismatched pair, which the next run detects.
         write_file(connection, paths[1], key)
         write_file(connection, paths[0], certificate)
-        changes.append(Change(SERVER_CERTIFICATE, "", "a new one, signed by itself; the other gateway pins it"))
+        changes.append(Change(SERVER_CERTIFICATE, "", "a new self-signed certificate, which the other gateway pins"))
     return certificate.decode()
 
 
@@ -158,7 +160,7 @@ def renew_secrets(connection: Connection, path: Path) -> None:
     if stored is None:
         return
     certificate, key = new_certificate()
-    with failures("The database's certificate cannot be renewed"):
+    with failures(Sentence("The database's certificate cannot be renewed")):
         # The server would not start with a mismatched pair. While running, it keeps the old certificate.
         _change_settings(connection, {"ssl": "off"})
         write_file(connection, data_file(connection, SERVER_KEY), key)
@@ -232,7 +234,7 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
 
 
 def _auto_conf(connection: Connection) -> dict[str, str]:
-    with failures("PostgreSQL's settings cannot be read"):
+    with failures(Sentence("PostgreSQL's settings cannot be read")):
         return dict(connection.execute(_AUTO_CONF).fetchall())
 
 
@@ -256,7 +258,7 @@ def _save_originals(connection: Connection, former: Mapping[str, str | None]) ->
 
 def _alter_system(connection: Connection, name: str, value: str | None) -> None:
     setting = sql.Identifier(name)
-    with failures(f"{name} cannot be set"):
+    with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=name)):
         if value is None:
             connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
         else:
@@ -273,8 +275,9 @@ def _settings(connection: Connection, listen: Sequence[Address], changes: list[C
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
     states = _reloaded(connection, wanted)
     if refused := [name for name, found in states.items() if found == "wrong"]:
-        raise DatabaseFailure(f"PostgreSQL does not take the new value of {', '.join(refused)}.",
-                              "See whether it is given on the server's command line, and its log.")
+        raise DatabaseFailure(
+            Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
+            Sentence("Check whether the server's command line overrides it, and check the PostgreSQL log."))
     return "waits" in states.values()
 
 
@@ -302,18 +305,18 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
         "AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
     }
     for role, attributes in _ROLES.items():
-        with failures(f"The role {role} cannot be made"):
+        with failures(Sentence("The role %(role)s cannot be created", role=role)):
             good = fetch_one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
             if good:
                 continue
             verb = "CREATE" if good is None else "ALTER"
             connection.execute(sql.SQL(f"{verb} ROLE {{}} {attributes}").format(sql.Identifier(role)))
-        changes.append(Change(f"role {role}", "" if good is None else "other rights", attributes))
+        changes.append(Change(f"role {role}", "" if good is None else "other attributes", attributes))
     _role_settings(connection, changes)
 
 
 def _role_settings(connection: Connection, changes: list[Change]) -> None:
-    with failures("The settings of the cluster's roles cannot be changed"):
+    with failures(Sentence("The settings of the cluster's roles cannot be changed")):
         for role, name in missing_role_settings(connection):
             value = ROLE_SETTINGS[role][name]
             connection.execute(sql.SQL("ALTER ROLE {} SET {} = {}").format(
@@ -325,13 +328,14 @@ def _login(connection: Connection, database: str, stored: Credentials | None, ch
     """Return the agent's connection string, with the stored password if that still works, else with a new one."""
     sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
     if not sockets.startswith("/"):
-        raise DatabaseFailure("PostgreSQL has no Unix socket in a directory.", "Set unix_socket_directories.")
+        raise DatabaseFailure(Sentence("PostgreSQL has no Unix socket in a directory."),
+                              Sentence("Set unix_socket_directories."))
     base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
     if stored is not None and _same(stored.dsn, base) and _works(stored.dsn):
         return stored.dsn
     password = secrets.token_urlsafe(32)
     set_password(connection, AGENT_ROLE, password)
-    changes.append(Change(f"password of {AGENT_ROLE}", "", "a new one, known to the agent only"))
+    changes.append(Change(f"password of {AGENT_ROLE}", "", "a new password, known only to the agent"))
     return make_conninfo(**base, password=password)
 
 
@@ -391,7 +395,7 @@ def unprepare(connection: Connection) -> Removal:
 
 def _drop_role(connection: Connection, role: str) -> bool:
     """Drop a role and end its sessions. Its archived copies pass to the database's owner."""
-    with failures(f"The role {role} cannot be removed"):
+    with failures(Sentence("The role %(role)s cannot be removed", role=role)):
         if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
             return False
         owner = fetch_one(
@@ -409,12 +413,11 @@ def _drop_role(connection: Connection, role: str) -> bool:
 
 def _wait_for_certificate(connection: Connection) -> None:
     """Wait until the server uses its original certificate. It would not start if the configured one were deleted."""
-    with failures("PostgreSQL does not read its configuration anew"):
+    with failures(Sentence("PostgreSQL cannot reload its configuration")):
         connection.execute("SELECT pg_reload_conf()")
         deadline = time.monotonic() + RELOAD_TIMEOUT_S
         while fetch_one(connection, "SHOW ssl_cert_file") == SERVER_CERTIFICATE:
             if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    f"PostgreSQL still uses {SERVER_CERTIFICATE}.", "Remove ssl_cert_file from its configuration."
-                )
+                raise DatabaseFailure(Sentence("PostgreSQL still uses %(file)s.", file=SERVER_CERTIFICATE),
+                                      Sentence("Remove ssl_cert_file from its configuration."))
             time.sleep(0.02)

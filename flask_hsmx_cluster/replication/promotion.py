@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from weakref import WeakSet
 
+from ..sentence import Sentence
 from . import commit_mode, subscriptions, write_fence
 from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -88,13 +89,13 @@ def promote(
     :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
         only transactions since the initial copy.
     """
-    with failures("The database cannot be made writable"):
+    with failures(Sentence("The database cannot be made writable")):
         [(copying, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
         if copying:
-            raise DatabaseFailure(
-                "The first copy of the other gateway's data was not complete: what is here is not whole.",
-                "Bring the other gateway back, or leave the cluster here: this gateway's own data was kept aside.",
-            )
+            raise DatabaseFailure(Sentence("The initial copy from the other gateway did not finish, so this gateway's "
+                                           "data is incomplete."),
+                                  Sentence("Bring the other gateway back online, or leave the cluster on this gateway. "
+                                           "Its previous data was archived."))
         if following:
             _end(connection, _FOLLOWING)
         reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}
@@ -126,11 +127,11 @@ def _reached(connection: Connection) -> list[tuple[str, str, str]]:
 def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
     """After a promotion: let the fork slots begin where this term began, and forget the subscriptions.
 
-    Until then a rejoin must not begin. Does nothing where nothing is left to do, so that it can be repeated.
+    Until then a rejoin must not begin. Idempotent.
 
     :return: False if this gateway was not promoted yet: with the subscriptions their positions would be forgotten.
     """
-    with failures("The take-over cannot be completed"):
+    with failures(Sentence("The database cannot complete the failover")):
         if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             return False
         own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
@@ -145,9 +146,9 @@ def settle(connection: Connection, scope: Scope, peer_id: str) -> bool:
         return True
 
 
-def rehearse(connection: Connection, sequences: Sequences) -> None:
+def warm_up(connection: Connection, sequences: Sequences) -> None:
     """Prepare a promotion's statements and keep the sequences ahead. Runs every second on the promoting connection."""
-    with failures("The database cannot be made ready for a take-over"):
+    with failures(Sentence("The database cannot be prepared for a failover")):
         for statement in (_OBSTACLES, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
         sequences.keep_ahead(connection)
@@ -163,7 +164,8 @@ def _end(connection: Connection, sessions: bytes) -> None:
     deadline = time.monotonic() + MAX_END_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
-            raise DatabaseFailure("An apply worker of PostgreSQL does not end.", "See PostgreSQL's log.")
+            raise DatabaseFailure(Sentence("A replication worker of PostgreSQL does not stop."),
+                                  Sentence("Check the PostgreSQL log."))
         connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
         time.sleep(LOOK_INTERVAL_S)
 
@@ -176,7 +178,7 @@ def demote(connection: Connection, patience_s: float) -> bool:
 
     :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
     """
-    with failures("The database cannot be made read-only"):
+    with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, patience_s)
         if commit_mode.name(connection) and not orderly:
@@ -185,7 +187,8 @@ def demote(connection: Connection, patience_s: float) -> bool:
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
             if time.monotonic() > deadline:
-                raise DatabaseFailure("A session does not end its transaction.", "See PostgreSQL's log.")
+                raise DatabaseFailure(Sentence("A database session does not end its transaction."),
+                                      Sentence("Check the PostgreSQL log."))
             time.sleep(LOOK_INTERVAL_S)
         commit_mode.set_name(connection, "")
         return orderly
@@ -196,7 +199,7 @@ def give_up(connection: Connection, patience_s: float) -> bool:
 
     If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
     """
-    with failures("The database cannot be made read-only"):
+    with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
         orderly = _wait_for_writers(connection, patience_s)
         if not orderly:
@@ -204,7 +207,7 @@ def give_up(connection: Connection, patience_s: float) -> bool:
         return orderly
 
 
-def rehearse_giving_up(connection: Connection) -> None:
+def warm_up_handover(connection: Connection) -> None:
     """Keep prepared the queries that a handover runs while writes are refused. Runs with each renewal."""
     for statement in (_WRITERS, _CONFIRMED):
         connection.execute(statement, prepare=True)

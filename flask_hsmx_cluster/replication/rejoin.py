@@ -67,7 +67,7 @@ _LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table
 
 @dataclass(frozen=True)
 class RejoinStep:
-    """The current step, worded to follow "this gateway ..." on the page."""
+    """The current step in words."""
 
     text: str
     stream: str = ""
@@ -75,7 +75,7 @@ class RejoinStep:
 
 @dataclass(frozen=True)
 class Rejoined:
-    """How a gateway joined again.
+    """The result of a resync.
 
     :param ways: by subscription.
     :param reasons: why rows had to be compared, in words; empty otherwise.
@@ -111,7 +111,7 @@ def rejoin(
     gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[RejoinStep], None] = lambda _: None,
     most_applied: int = MAX_APPLIED, patience_s: float = TIMEOUT_S, stalled: Collection[str] = (),
 ) -> Rejoined:
-    """Join the active gateway again. This gateway has no lease, no synchronous name and no running apply worker.
+    """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
 
     When it returns, the subscriptions are enabled and stream from a position where both had the same rows; they may
     still have to catch up. It may be repeated after any failure.
@@ -124,7 +124,7 @@ def rejoin(
     :raises SchemaMismatch: a shared table or column is missing here.
     :raises MalformedMessage: a slot's content cannot be read.
     """
-    with failures("This gateway cannot join again"):
+    with failures(Sentence("The resync failed")):
         return _Rejoin(gateways, scope, fork, progress, most_applied, patience_s, stalled).run()
 
 
@@ -172,11 +172,13 @@ class _Rejoin:
         unknown = self._branches if back else lost_here
         remade = self._reset_positions() if back else lost_there
         for branch in lost_here:
-            self._reasons.append(f"the slot {branch.own_slot} here is lost")
+            self._reasons.append(Sentence("The replication slot %(slot)s on this gateway was lost",
+                                          slot=branch.own_slot))
         for branch in lost_there:
-            self._reasons.append(f"the slot {branch.peer_slot} of the active gateway is lost")
+            self._reasons.append(Sentence("The replication slot %(slot)s on the active gateway was lost",
+                                          slot=branch.peer_slot))
         if left_there:
-            self._reasons.append("the active gateway had not joined this one again yet when it took over")
+            self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
         self._was_passive = self._followed()
         if not self._was_passive:
             self._quarantine([branch for branch in self._branches if branch not in unknown])
@@ -208,7 +210,8 @@ class _Rejoin:
         """
         unsure = subscriptions.never_followed(self._own, self._peer, tables)
         if unsure:
-            self._reasons.append(f"not followed yet when they parted: {', '.join(sorted(name for _, name in unsure))}")
+            self._reasons.append(Sentence("Not yet replicated at the failover: %(tables)s",
+                                          tables=", ".join(sorted(name for _, name in unsure))))
         return unsure
 
     def _went_back(self) -> bool:
@@ -227,12 +230,13 @@ class _Rejoin:
         reasons.append(timelines.followed_older(self._peer, self._own))
         there = next(filter(None, reasons), "")
         if here:
-            self._reasons.append(f"this gateway went back in time: {here}")
+            self._reasons.append(Sentence("This gateway's database went back in time: %(evidence)s", evidence=here))
         if there:
-            self._reasons.append(f"the active gateway went back in time: {there}")
+            self._reasons.append(Sentence("The active gateway's database went back in time: %(evidence)s",
+                                          evidence=there))
         streams = {stream.name for stream in subscriptions.streams(self._own)}
         if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
-            self._reasons.append("the shared tables are divided into other streams than before")
+            self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
         return bool(here or there or changed)
 
     def _reset_positions(self) -> list[_Branch]:
@@ -247,7 +251,7 @@ class _Rejoin:
         return self._branches
 
     def _quarantine(self, branches: Sequence[_Branch]) -> None:
-        self._progress(RejoinStep("looks for what the other gateway never had"))
+        self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
         kept: Kept = keep(self._own, self._source, slots)
         self._kept += kept.rows
@@ -275,7 +279,7 @@ class _Rejoin:
         if lacking := dirty - set(tables):
             raise SchemaMismatch(
                 Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
-                "Bring both gateways to the same version of the software.",
+                Sentence("Install the same firmware on both gateways."),
             )
         way: Way = "resume"
         needed, stalled = bool(compare or dirty or unsure), branch.subscription in self._stalled
@@ -287,11 +291,10 @@ class _Rejoin:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
-                    raise DatabaseFailure(
-                        "A transaction on the active gateway has been open for too long.",
-                        "End it there, or wait for its end; joining goes on by itself.",
-                    ) from None
-                # Nothing forces the bulk way: the subscription catches up by itself, transaction by transaction.
+                    raise DatabaseFailure(Sentence("A transaction on the active gateway has been open for too long."),
+                                          Sentence("End the transaction or wait for it to finish. The resync then "
+                                                   "continues automatically.")) from None
+                # Bulk replacement is optional here: the subscription catches up transaction by transaction.
                 way = "resume"
             except psycopg.DatabaseError:
                 if needed or not stalled:
@@ -304,7 +307,7 @@ class _Rejoin:
         return way
 
     def _stop(self, branch: _Branch) -> None:
-        """End an apply worker that PostgreSQL has started by itself: only one session at a time moves the position."""
+        """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
         stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
         if not stream.enabled:
             return
@@ -312,7 +315,8 @@ class _Rejoin:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
         while worker := self._own.execute(_WORKER, (branch.subscription,)).fetchone():
             if time.monotonic() > deadline:
-                raise DatabaseFailure("An apply worker of PostgreSQL does not end.", "See PostgreSQL's log.")
+                raise DatabaseFailure(Sentence("A replication worker of PostgreSQL does not stop."),
+                                      Sentence("Check the PostgreSQL log."))
             self._own.execute("SELECT pg_terminate_backend(%s)", worker)
             time.sleep(0.01)
 
@@ -337,7 +341,7 @@ class _Rejoin:
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
         """
-        self._progress(RejoinStep("waits for open transactions of the active gateway", branch.subscription))
+        self._progress(RejoinStep(Sentence("Waiting for open transactions on the active gateway"), branch.subscription))
         with (
             snapshot(self._gateways, f"{branch.peer_slot}_snapshot", patience_s) as seen,
             self._peer.transaction(),
@@ -354,7 +358,7 @@ class _Rejoin:
         copied = subscriptions.subscribed(self._own, branch.subscription)  # a sync worker copies each new table
         sent = shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
-        self._progress(RejoinStep("replaces what was changed", branch.subscription))
+        self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
         with _origin_session(self._own, branch.subscription), self._own.transaction():
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
@@ -390,10 +394,9 @@ class _Rejoin:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
         while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence("The slot %(slot)s of the active gateway is in use by another connection.", slot=slot),
-                    "See pg_stat_replication there for who follows it.",
-                )
+                raise DatabaseFailure(Sentence("The replication slot %(slot)s on the active gateway is in use by "
+                                               "another connection.", slot=slot),
+                                      Sentence("Look up that connection in pg_stat_replication on the active gateway."))
             time.sleep(0.05)
 
     def _reset_own_slots(self, lost: Sequence[_Branch]) -> None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import Any, Final
 
-from ..errors import Finding, blocking_first
+from ..errors import Finding, blocking_first, cause_of
 from ..sentence import Sentence
 from ..settings.values import Address
 from . import table_checks
@@ -19,7 +19,7 @@ from .names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from .scope import Scope
 
 MIN_VERSION = 15
-PREPARE = "Run `flask cluster database prepare` as root on this gateway."
+PREPARE = Sentence("Run `flask cluster database prepare` as root.")
 #: How long a link address may take to answer, s.
 PROBE_TIMEOUT_S = 1.0
 #: Files in the data directory.
@@ -34,13 +34,12 @@ _LISTEN_ADDRESSES: Final = b"""
 SELECT current_setting('listen_addresses'),
        (SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1)
 """
-_RESTART: Final = "Restart PostgreSQL on this gateway: systemctl restart postgresql"
-#: By the state of ``listen_addresses``: why there is no socket, and what to do.
+_RESTART: Final = Sentence("Restart PostgreSQL, for example: systemctl restart postgresql")
+#: Why there is no socket, by the state of ``listen_addresses``.
 _NOT_LISTENING: Final = {
-    "good": ("it was started before that address was there", _RESTART),
-    "waits": ("listen_addresses was changed, but PostgreSQL not restarted since", _RESTART),
-    "wrong": ("listen_addresses does not name it",
-              f"Run `flask cluster database prepare --listen {{}}` there. {_RESTART}"),
+    "good": Sentence("it was started before that address existed"),
+    "waits": Sentence("it has not been restarted since listen_addresses changed"),
+    "wrong": Sentence("listen_addresses does not include that address"),
 }
 
 
@@ -128,7 +127,7 @@ def listening(present: str, wanted: Sequence[Address]) -> Setting:
 
 def configured(connection: Connection) -> dict[str, tuple[str, str]]:
     """Return each setting's effective value (in its base unit) and its value in the configuration files."""
-    with failures("PostgreSQL's settings cannot be read"):
+    with failures(Sentence("PostgreSQL's settings cannot be read")):
         return {name: (value, waiting or "") for name, value, waiting in connection.execute("""
             SELECT s.name, s.setting,
                    (SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1)
@@ -178,24 +177,25 @@ def check(
 
 def check_server(connection: Connection) -> Iterator[Finding]:
     """Yield the problems that ``prepare`` cannot fix."""
-    with failures("PostgreSQL cannot be asked what it is"):
+    with failures(Sentence("PostgreSQL's version cannot be read")):
         name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
             yield Finding("database_kind",
                           Sentence("The database is not PostgreSQL but %(name)s.", name=repr(name[:60])),
-                          "Use PostgreSQL.")
+                          Sentence("Use PostgreSQL."))
             return
         if connection.info.server_version < MIN_VERSION * 10000:
-            yield Finding("database_version", Sentence("The database is %(split)s.", split=" ".join(name.split()[:2])),
+            yield Finding("database_version",
+                          Sentence("The database is %(version)s.", version=" ".join(name.split()[:2])),
                           Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=MIN_VERSION))
             return
         if fetch_one(connection, "SELECT pg_is_in_recovery()"):
-            yield Finding("database_standby", "The database is a read-only copy of another one.",
-                          "Give each gateway a PostgreSQL server of its own.")
+            yield Finding("database_standby", Sentence("The database is a read-only standby of another server."),
+                          Sentence("Give each gateway its own PostgreSQL server."))
         if not fetch_one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
             yield Finding("database_not_superuser",
-                          Sentence("The role %(user)s may not look at everything.", user=connection.info.user),
-                          "Connect as a superuser.")
+                          Sentence("The role %(user)s is not a superuser.", user=connection.info.user),
+                          Sentence("Connect as a superuser."))
 
 
 def _settings(connection: Connection) -> Iterator[Finding]:
@@ -207,13 +207,13 @@ def _settings(connection: Connection) -> Iterator[Finding]:
             waiting.append(setting.name)
         elif found == "wrong":
             yield Finding("database_setting",
-                          Sentence("%(name)s is %(present)s.",
-                                   name=setting.name, present=repr(present.get(setting.name, ("unknown", ""))[0])),
+                          Sentence("The PostgreSQL setting %(name)s is %(present)s.", name=setting.name,
+                                   present=repr(present.get(setting.name, ("unknown", ""))[0])),
                           Sentence("It must be %(setting)s. %(prepare)s", setting=setting.value, prepare=PREPARE))
     if waiting:
         yield Finding("database_restart",
-                      Sentence("PostgreSQL must be restarted for %(waiting)s.", waiting=", ".join(waiting)),
-                      "Restart it, for example: systemctl restart postgresql")
+                      Sentence("PostgreSQL must be restarted to apply %(waiting)s.", waiting=", ".join(waiting)),
+                      _RESTART)
 
 
 def durability(connection: Connection) -> Iterator[Finding]:
@@ -221,43 +221,39 @@ def durability(connection: Connection) -> Iterator[Finding]:
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
         if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
             yield Finding("database_durability",
-                          Sentence("%(name)s is off: a power failure may lose acknowledged writes, or the database.",
-                                   name=name),
-                          Sentence("As the user postgres: ALTER SYSTEM SET %(name)s = on; then SELECT pg_reload_conf()",
-                                   name=name),
+                          Sentence("%(name)s is off: a power failure may lose confirmed writes or corrupt the "
+                                   "database.", name=name),
+                          Sentence("Run as the user postgres: ALTER SYSTEM SET %(name)s = on; then SELECT "
+                                   "pg_reload_conf()", name=name),
                           blocking=blocking)
 
 
 def _encoding(connection: Connection) -> Iterator[Finding]:
     if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
-        yield Finding(
-            "database_encoding",
-            "The database has the encoding SQL_ASCII. It accepts text that is not UTF-8, which cannot be copied.",
-            "Write UTF-8 only, or restore a dump into a new database: createdb -T template0 -E UTF8 --locale=C.UTF-8",
-            blocking=False)
+        yield Finding("database_encoding",
+                      Sentence("The database has the encoding SQL_ASCII. It accepts text that is not UTF-8, which "
+                               "cannot be copied."),
+                      Sentence("Write UTF-8 only, or restore a dump into a new database: createdb -T template0 -E UTF8 "
+                               "--locale=C.UTF-8"),
+                      blocking=False)
 
 
 def _roles(connection: Connection) -> Iterator[Finding]:
-    with failures("PostgreSQL's roles cannot be read"):
+    with failures(Sentence("PostgreSQL's roles cannot be read")):
         roles = {name: rights for name, *rights in connection.execute(
             "SELECT rolname, rolsuper, rolreplication, rolbypassrls, rolcreaterole OR rolcreatedb FROM pg_roles "
             "WHERE rolname = ANY(%s) AND rolcanlogin", ([AGENT_ROLE, PEER_ROLE, APPLY_ROLE],))}
     if not roles.get(AGENT_ROLE, [False])[0]:
         yield Finding("database_role", Sentence("There is no superuser %(agent_role)s.", agent_role=AGENT_ROLE),
                       PREPARE)
-    for role, purpose, rights in (
-        (PEER_ROLE, "replicate", [False, True, True, False]),
-        (APPLY_ROLE, "apply what the other gateway has written", [False, False, True, False]),
-    ):
+    for role, rights in ((PEER_ROLE, [False, True, True, False]), (APPLY_ROLE, [False, False, True, False])):
         if role not in roles:
             yield Finding("database_role", Sentence("There is no role %(role)s.", role=role), PREPARE)
         elif roles[role] != rights:
-            yield Finding("database_role",
-                          Sentence("The role %(role)s may do more, or less, than %(purpose)s.",
-                                   role=role, purpose=purpose),
+            yield Finding("database_role", Sentence("The role %(role)s has too many or too few privileges.", role=role),
                           PREPARE)
     for role, name in missing_role_settings(connection):
-        yield Finding("database_role", Sentence("The role %(role)s lacks its own %(name)s.", role=role, name=name),
+        yield Finding("database_role", Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name),
                       PREPARE)
 
 
@@ -266,7 +262,7 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
 
     :raises DatabaseFailure: it cannot be read.
     """
-    with failures("PostgreSQL's roles cannot be read"):
+    with failures(Sentence("PostgreSQL's roles cannot be read")):
         known = {name for (name,) in connection.execute("SELECT name FROM pg_settings")}
         present = connection.execute(
             "SELECT rolname, coalesce(rolconfig, '{}') FROM pg_roles WHERE rolname = ANY(%s) ORDER BY rolname",
@@ -277,8 +273,9 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
 
 def _access(connection: Connection) -> Iterator[Finding]:
     if present_access(connection) is None:
-        yield Finding("database_access", "pg_hba.conf does not limit who may come in as the cluster.", PREPARE)
-    with failures("pg_hba.conf cannot be checked"):
+        yield Finding("database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."),
+                      PREPARE)
+    with failures(Sentence("pg_hba.conf cannot be checked")):
         for number, error, address, method in connection.execute(
             "SELECT line_number, error, address, auth_method FROM pg_hba_file_rules WHERE error IS NOT NULL OR "
             "auth_method = 'trust' AND type <> 'local' AND address NOT IN ('127.0.0.1', '::1', 'localhost')"
@@ -286,12 +283,12 @@ def _access(connection: Connection) -> Iterator[Finding]:
             if error:
                 yield Finding("database_access",
                               Sentence("pg_hba.conf, line %(number)s: %(error)s", number=number, error=error),
-                              "Correct it.")
+                              Sentence("Correct the file and try again."))
             else:
                 yield Finding("database_open",
                               Sentence("pg_hba.conf, line %(number)s: %(address)s needs no password (%(method)s).",
                                        number=number, address=address, method=method),
-                              "Demand scram-sha-256 there.", blocking=False)
+                              Sentence("Require scram-sha-256 in that line."), blocking=False)
 
 
 def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
@@ -301,14 +298,18 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
             answer = probe.recv(1)
     except OSError as error:
         yield Finding("database_not_listening",
-                      Sentence("PostgreSQL does not answer on %(address)s: %(why)s.",
-                               address=address, why=error.strerror or error),
-                      Sentence("Run `flask cluster database prepare --listen %(address)s` as root on this gateway, "
-                               "then restart PostgreSQL.", address=address))
+                      Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address,
+                               why=cause_of(error)),
+                      _listen_on(address))
         return
     if answer != b"S":
-        yield Finding("database_tls", Sentence("PostgreSQL speaks no TLS on %(address)s.", address=address), PREPARE)
+        yield Finding("database_tls", Sentence("PostgreSQL does not offer TLS on %(address)s.", address=address),
+                      PREPARE)
 
+
+def _listen_on(address: Address) -> str:
+    return Sentence("Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.",
+                    address=address)
 
 
 def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[str, Any]:
@@ -319,7 +320,7 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
     if findings := list(check_server(connection)):
         return {**_identity(connection), "tables": {}, "shared_bytes": 0, "free_bytes": None,
                 "findings": [finding.as_dict() for finding in findings]}
-    with failures("The shared tables cannot be looked at"):
+    with failures(Sentence("The shared tables cannot be inspected")):
         layouts = table_checks.declared_layouts(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
@@ -335,7 +336,7 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> dict[
 
 
 def _identity(connection: Connection) -> dict[str, Any]:
-    with failures("PostgreSQL cannot be asked what it is"):
+    with failures(Sentence("PostgreSQL's version cannot be read")):
         system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
         return {
             "port": int(fetch_one(connection, "SHOW port")),
@@ -344,19 +345,18 @@ def _identity(connection: Connection) -> dict[str, Any]:
         }
 
 
-
 def not_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each local link address on which PostgreSQL does not listen. It only binds at start-up."""
     port = connection.info.port
     for address in checked_addresses([host for host in addresses if _is_unbound(host, port) and _refuses(host, port)]):
-        with failures("It cannot be seen where PostgreSQL listens"):
+        with failures(Sentence("PostgreSQL's settings cannot be read")):
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
         setting = listening(waiting or present, [address])
-        why, remedy = _NOT_LISTENING[state(setting, {setting.name: (present, waiting or "")})]
+        found = state(setting, {setting.name: (present, waiting or "")})
         yield Finding("database_not_listening",
-                      Sentence("PostgreSQL does not listen on %(address)s, so the other gateway cannot follow this "
-                               "one there: %(why)s.", address=address, why=why),
-                      remedy.format(address))
+                      Sentence("PostgreSQL does not listen on %(address)s, so the other gateway cannot replicate over "
+                               "that link: %(why)s.", address=address, why=_NOT_LISTENING[found]),
+                      _listen_on(address) if found == "wrong" else _RESTART)
 
 
 def _is_unbound(address: str, port: int) -> bool:

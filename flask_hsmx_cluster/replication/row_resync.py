@@ -17,8 +17,8 @@ from psycopg import sql
 
 from .catalog import Name, SharedTable, counterparts
 from .connections import Connection
-from .quarantine.reapply import CHANGED_ON_BOTH
-from .quarantine.store import FOUND_BY_COMPARISON, Source
+from .quarantine.filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON
+from .quarantine.store import Source
 from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, text, unchecked
 from .verify import CHUNK, Range, differing, digest, next_chunk, row_digests
 

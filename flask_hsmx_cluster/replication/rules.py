@@ -10,6 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
+from ..sentence import Sentence
+
 
 @dataclass(frozen=True)
 class Shared:
@@ -19,9 +21,11 @@ class Shared:
         Its columns must be in the key.
     :param key: columns of a unique key by which rows are identified; empty: the primary key.
     :param local: columns that each gateway keeps for itself.
-    :param mirrored: pairs of columns, this gateway's and the other one's: ``(("own_ip", "peer_ip"),)``.
+    :param mirrored: pairs of columns, swapped on the other gateway: ``(("own_ip", "peer_ip"),)``.
     :param bulk: the table may lag behind, and holds up no other commit.
     :param why: the reason, for the coverage page.
+    :param label: columns by which people know a row in quarantine, for example ``("code",)``; empty: a name-like or
+        unique column. Password-like columns are refused.
     """
 
     rows: str = ""
@@ -30,6 +34,7 @@ class Shared:
     mirrored: tuple[tuple[str, str], ...] = ()
     bulk: bool = False
     why: str = ""
+    label: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -64,27 +69,29 @@ class Rule:
         return any(fnmatchcase(table.lower(), pattern) for pattern in self.tables.split())
 
 
-
 def rules_where(local: str) -> tuple[Rule, ...]:
     """Return the default rules. The first match wins, and a table without a match is shared.
 
     :param local: ``wan`` or ``lan``: the interfaces whose own addresses are local. Those of the other kind are shared,
         and so are all virtual IPs, aliases and PPPoE connections.
     """
-    own = f"a {local.upper()} interface's own address belongs to one machine"
+    own = Sentence("a %(kind)s interface's own address belongs to one gateway", kind=local.upper())
     return (
-        Rule("alembic_version", Local("each database notes its own migrations")),
-        Rule("language language_settings", Local("language is set on each gateway")),
-        Rule("licence licence_* license license_*", Local("a licence belongs to one machine")),
-        Rule("performance performance_*", Local("performance limits depend on one machine's hardware")),
-        Rule("certificate certificates certificate_* ssl_*", Local("SSL certificates are installed on one machine")),
-        Rule("firewall firewall_*", Local("each gateway has its own firewall")),
-        Rule("backup backups backup_*", Local("each gateway makes its own backups, by its own settings")),
+        Rule("alembic_version", Local(Sentence("each database records its own migrations"))),
+        Rule("language language_settings", Local(Sentence("the language is set on each gateway"))),
+        Rule("licence licence_* license license_*", Local(Sentence("a licence belongs to one gateway"))),
+        Rule("performance performance_*", Local(Sentence("performance limits depend on each gateway's hardware"))),
+        Rule("certificate certificates certificate_* ssl_*",
+             Local(Sentence("SSL certificates are installed on each gateway"))),
+        Rule("firewall firewall_*", Local(Sentence("each gateway has its own firewall"))),
+        Rule("backup backups backup_*",
+             Local(Sentence("each gateway makes its own data backups, with its own settings"))),
         Rule(f"{local}_address {local}_addresses", Local(own)),
         Rule("interface interfaces interface_address interface_addresses network_interface network_interfaces",
-             Shared(rows=f"kind <> '{local}'", why=f"{own}, all else is shared")),
+             Shared(rows=f"kind <> '{local}'", why=Sentence("%(own)s; all other rows are shared", own=own))),
         Rule("virtual_ip virtual_ips ip_alias ip_aliases pppoe pppoe_*",
-             Shared(why="what rides on an interface is shared, and lives on the active gateway only")),
+             Shared(why=Sentence("virtual IPs, aliases and PPPoE connections are shared, and only the active gateway "
+                                 "uses them"))),
     )  # fmt: skip
 
 
@@ -92,7 +99,7 @@ def rules_where(local: str) -> tuple[Rule, ...]:
 RULES = rules_where("wan")
 
 #: The reason shown for a table without declaration or rule.
-NOT_DECLARED = "not declared: shared"
+NOT_DECLARED = Sentence("not declared: shared")
 
 
 def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | None:
@@ -102,4 +109,4 @@ def rule_for(table: str, rules: tuple[Rule, ...] = RULES) -> Shared | Local | No
 
 def declared_why(found: Shared | Local) -> str:
     """Return the reason shown for a table that the host has declared."""
-    return f"declared: {found.why}" if found.why else "declared"
+    return Sentence("declared: %(why)s", why=found.why) if found.why else Sentence("declared")

@@ -393,12 +393,14 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
     :param peer_id: the peer, or "".
     :raises DatabaseFailure: the schema is from a newer version, or PostgreSQL refuses.
     """
-    with failures("The cluster's tables cannot be made"), connection.transaction():
+    with failures(Sentence("The cluster's tables cannot be created")), connection.transaction():
         present = version(connection)
         if present > len(STEPS):
-            raise DatabaseFailure(Sentence("The cluster's tables in the database have version %(present)s; this "
-                                           "firmware knows %(count)s.", present=present, count=len(STEPS)),
-                                  "Install the newer firmware again, or leave the cluster with it first.")
+            raise DatabaseFailure(Sentence("The cluster's tables in the database have version %(present)s, but this "
+                                           "firmware supports only version %(count)s.", present=present,
+                                           count=len(STEPS)),
+                                  Sentence("Install the newer firmware again. To go back to this firmware, first leave "
+                                           "the cluster with the newer one."))
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_FUNCTIONS)
@@ -448,7 +450,7 @@ def installed(connection: Connection) -> bool:
 
 def remove(connection: Connection) -> None:
     """Drop the schema including the write fence, and restore the host's tables and functions."""
-    with failures("The cluster's tables cannot be removed"):
+    with failures(Sentence("The cluster's tables cannot be removed")):
         replica_identity.reset(connection)
         search_path.unpin(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

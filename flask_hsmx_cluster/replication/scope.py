@@ -1,7 +1,7 @@
 """The replication scope: the shared tables, rows and columns, as data for the agent and the replicator.
 
 Pure: no database, no Flask, no SQLAlchemy. :mod:`.declare` makes a :class:`Scope` from the host's declarations.
-Whatever a :class:`TableScope` holds was checked when it was made, so that it may stand in SQL: names are always
+Whatever a :class:`TableScope` holds was checked when it was made, so that it is safe in SQL: names are always
 quoted, and a row condition consists of columns of the key, literals and comparisons only.
 
 **Mirrored columns.** Two columns hold the same fact of either gateway: ``own_ip`` of gateway A is ``peer_ip`` on
@@ -29,6 +29,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any, Literal, get_args
 
 from ..errors import ConfigError, Finding
+from ..sentence import keys_in, restored
 from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, read, write
 
 Kind = Literal["shared", "bulk", "local"]
@@ -67,13 +68,14 @@ class TableScope:
     :param table: the table's name.
     :param kind: ``shared``: a commit waits for both gateways. ``bulk``: shared, may lag. ``local``: not shared.
     :param rows: SQL condition of the shared rows over columns of ``key``; empty: all rows.
-    :param columns: columns that travel, if some do not; empty: all.
+    :param columns: columns that are replicated, if some do not; empty: all.
     :param mirrored: pairs of columns of which each gateway's first is the peer's second.
     :param key: columns that identify a row on both gateways; empty: the primary key, as the database has it.
     :param sequences: sequences that feed the table without belonging to one of its columns, as ``name`` or
         ``schema.name``. Those that belong to a column (serial, identity) are found in the database's catalogue.
     :param why: the reason in words.
-    :param local: columns that are declared not to travel. One that a migration adds is in neither list, and travels.
+    :param local: columns that are declared local. One that a migration adds is in neither list, and is replicated.
+    :param label: columns that name a row in quarantine. They only affect display, so the gateways may differ.
     :raises ConfigError: a value is malformed, or they contradict each other; names table and field.
     """
 
@@ -89,6 +91,7 @@ class TableScope:
     sequences: tuple[str, ...] = ()
     why: str = ""
     local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()  # version 0.1 lacks it, and digests must agree
+    label: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
         self._check_names()
@@ -97,11 +100,12 @@ class TableScope:
         for name in ("rows", "why"):
             text = getattr(self, name)
             if not isinstance(text, str) or len(text) > MAX_TEXT or not text.isprintable():
-                raise self.wrong(name, f"is not a line of at most {MAX_TEXT} characters.")
+                raise self.wrong(name, f"must be one line of at most {MAX_TEXT} characters.")
         if self.kind == "local" and (self.rows or self.columns or self.mirrored):
             raise self.wrong("kind", "a local table has no shared rows, columns or mirrored pairs.")
         if self.kind == "bulk" and self.rows:
-            raise self.wrong("rows", "a bulk table has no condition for its rows.", "Share it whole, or not as bulk.")
+            raise self.wrong("rows", "a bulk table cannot have a row condition.",
+                             "Share all its rows, or do not declare it bulk.")
         self._check_rows()
         self._check_columns()
 
@@ -112,7 +116,7 @@ class TableScope:
 
     @property
     def truncates(self) -> bool:
-        """Tell whether a TRUNCATE may travel: it ignores row conditions, and would take local rows with it."""
+        """Whether a TRUNCATE may be replicated: it ignores row conditions, and would take local rows with it."""
         return self.kind != "local" and not self.rows
 
     def swapped(self, column: str) -> str:
@@ -134,14 +138,16 @@ class TableScope:
         check_name(self.schema, "schema")
         check_name(self.table, "table")
         if self.schema.startswith("pg_") or self.schema in ("information_schema", "hsmx_cluster"):
-            raise self.wrong("schema", "this schema is not the host's.", "Leave its tables out of the models.")
-        for field in ("columns", "key", "sequences", "mirrored", "local"):
+            raise self.wrong("schema", "this schema belongs to PostgreSQL or to the cluster.",
+                             "Leave its tables out of the models.")
+        for field in ("columns", "key", "sequences", "mirrored", "local", "label"):
             if not isinstance(getattr(self, field), tuple) or len(getattr(self, field)) > MAX_COLUMNS:
-                raise self.wrong(field, f"is not a tuple of at most {MAX_COLUMNS}.")
+                raise self.wrong(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
         for pair in self.mirrored:
             if not isinstance(pair, tuple) or len(pair) != 2:
-                raise self.wrong("mirrored", "is not a tuple of pairs of columns.")
-        named = {"columns": self.columns, "key": self.key, "mirrored": sum(self.mirrored, ()), "local": self.local}
+                raise self.wrong("mirrored", "must be a tuple of pairs of columns.")
+        named = {"columns": self.columns, "key": self.key, "mirrored": sum(self.mirrored, ()), "local": self.local,
+                 "label": self.label}  # fmt: skip
         for field, names in named.items():
             for name in names:
                 check_name(name, f"{self.name}, {field}")
@@ -165,14 +171,14 @@ class TableScope:
                 raise self.wrong(
                     "rows", f"the column {column!r} is not in the table's key, so that no UPDATE could be published "
                     f"({self.why or 'rows: ' + self.rows}).",
-                    "Put it into the primary key, or declare the table otherwise: Shared(key=...) names a unique key.")
+                    "Add it to the primary key, or name a unique key that contains it with Shared(key=...).")
 
     def _check_columns(self) -> None:
         pairs = sum(self.mirrored, ())
         for field, names in (("key", self.key), ("mirrored", pairs)):
             for name in names:
                 if self.columns and name not in self.columns:
-                    raise self.wrong(field, f"the column {name!r} does not travel.", "Do not declare it local.")
+                    raise self.wrong(field, f"the column {name!r} is not replicated.", "Do not declare it local.")
         for name in pairs:
             if name in self.key:
                 raise self.wrong("mirrored", f"the column {name!r} is in the table's key.", "Give it another key.")
@@ -216,11 +222,14 @@ class Scope:
 
     def basic(self) -> Scope:
         """Return the part of the scope that version 0.1 can read."""
-        return Scope(tuple(replace(table, local=()) for table in self.tables))
+        return Scope(tuple(replace(table, local=(), label=()) for table in self.tables))
 
     def to_json(self) -> str:
-        """Return the form in which the scope travels to the agent and the replicator."""
-        return json.dumps(write(self), separators=(",", ":"))
+        """Serialise the scope for the agent and the replicator. Its findings stay translatable."""
+        data = write(self)
+        if keys := keys_in(data.get("findings")):
+            data["sentences"] = keys
+        return json.dumps(data, separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Scope:
@@ -228,7 +237,9 @@ class Scope:
         try:
             if len(text) > MAX_JSON:
                 raise ValueError(f"longer than {MAX_JSON} characters")
-            return read(cls, json.loads(text))
+            data = json.loads(text)
+            keys = data.pop("sentences", None) if isinstance(data, dict) else None
+            return read(cls, restored(data, keys))
         except (TypeError, ValueError, RecursionError) as error:
             raise ConfigError(
                 f"The scope cannot be read: {error!s:.200}", "Restart the agent with `flask cluster agent`."
@@ -271,12 +282,12 @@ def condition_columns(condition: str) -> tuple[str, ...]:
         elif text == ")":
             depth -= 1
             if depth < 0:
-                raise ValueError("a parenthesis too many")
+                raise ValueError("an unmatched closing parenthesis")
         before = kind
         if kind in ("quoted", "name"):
             columns[text[1:-1].replace('""', '"') if kind == "quoted" else text.lower()] = None
     if depth:
-        raise ValueError("an open parenthesis")
+        raise ValueError("an unclosed parenthesis")
     return tuple(columns)
 
 

@@ -13,6 +13,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 from psycopg.errors import ObjectInUse
 
+from ..sentence import Sentence
 from . import event_triggers, replica_identity, search_path, table_checks
 from .access import give_to_apply_role
 from .catalog import Name, SharedTable
@@ -117,7 +118,7 @@ def publish(connection: Connection, scope: Scope) -> None:
     some = [entry for entry in shared if entry.kind == "shared" and entry.rows]
     bulk = [entry for entry in shared if entry.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
-    with failures("The shared tables cannot be published"), connection.transaction():
+    with failures(Sentence("The shared tables cannot be published")), connection.transaction():
         for statement in adjustments(connection, scope):
             connection.execute(statement)
         # A row written while the publications are missing would block the slot permanently.
@@ -187,7 +188,7 @@ def slot_of(subscription: str, consumer: str) -> str:
 
 def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
     """Create the peer's slots. This waits for all open write transactions: never call it during promotion."""
-    with failures("A replication slot cannot be made"):
+    with failures(Sentence("A replication slot cannot be created")):
         for subscription in subscriptions(scope):
             slot = slot_of(subscription, peer_id)
             if not fetch_one(connection, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = %s", slot):
@@ -213,7 +214,7 @@ def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> No
 
     No change is lost, since all data came from the peer.
     """
-    with failures("A lost replication slot cannot be replaced"):
+    with failures(Sentence("A lost replication slot cannot be replaced")):
         lost = connection.execute(
             b"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE wal_status = 'lost' "
             b"AND slot_name = ANY(%s)",
@@ -247,7 +248,7 @@ def drop_all_slots(connection: Connection) -> None:
 
     :raises DatabaseFailure: a reader does not exit or keeps reconnecting.
     """
-    with failures("A replication slot cannot be dropped"):
+    with failures(Sentence("A replication slot cannot be dropped")):
         for (name,) in connection.execute(
             "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() AND slot_name ~ '^hsmx_'"
         ).fetchall():
@@ -284,7 +285,7 @@ def subscribe(
     """
     # From PostgreSQL 16 on rows are applied with the rights of each table's owner, unless told otherwise.
     as_owner = ", run_as_owner = true" if connection.info.server_version >= 160000 else ""
-    with failures("The other gateway's changes cannot be subscribed to"), connection.transaction():
+    with failures(Sentence("The subscription to the other gateway cannot be created")), connection.transaction():
         for name in subscriptions(scope):
             connection.execute(
                 sql.SQL(
@@ -321,7 +322,7 @@ def advance_origin(connection: Connection, subscription: str, position: str) -> 
 def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
     """Set the subscriptions' connection string. Return those that changed; their workers reconnect."""
     changed = []
-    with failures("The subscription cannot be led over another link"):
+    with failures(Sentence("The subscription cannot be switched to another link")):
         for name, present in connection.execute(
             b"""SELECT subname, subconninfo FROM pg_subscription WHERE subname = ANY(%s)
                 AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
@@ -367,7 +368,7 @@ def subscribed(connection: Connection, subscription: str) -> dict[tuple[str, str
 
 def disable(connection: Connection) -> None:
     """Disable the cluster's subscriptions."""
-    with failures("A subscription cannot be disabled"):
+    with failures(Sentence("A subscription cannot be disabled")):
         for stream in streams(connection):
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
 
@@ -388,7 +389,7 @@ def forget_subscriptions(connection: Connection) -> None:
 
     One transaction is used, because a subscription left without a slot can be neither enabled nor recreated.
     """
-    with failures("A subscription cannot be dropped"), connection.transaction():
+    with failures(Sentence("A subscription cannot be dropped")), connection.transaction():
         for stream in streams(connection):
             name = sql.Identifier(stream.name)
             for statement in ("ALTER SUBSCRIPTION {} DISABLE", "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
@@ -471,7 +472,7 @@ class Launcher:
             return
         connection.execute(_TERMINATE_LAUNCHER)
         self._since = at + LAUNCHER_RESTART_S
-        log.info("PostgreSQL does not try to follow the other gateway: its launcher begins anew")
+        log.info("PostgreSQL starts no replication worker: restarting its launcher")
 
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from psycopg import sql
 
 from ..errors import Finding
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import replica_identity, search_path
 from .catalog import Name, SharedTable, Wanted, describe, published
 from .connections import Connection, failures, fetch_one
@@ -48,7 +48,6 @@ WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.OF_
 ORDER BY 1, 2
 """
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
-
 
 
 def of_scope(scope: Scope) -> list[Wanted]:
@@ -163,7 +162,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     :param declared: their scope; None if they are fully shared.
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
-    with failures("The shared tables cannot be looked at"):
+    with failures(Sentence("The shared tables cannot be inspected")):
         found = tables_of(connection, present_scope(connection, scope))
         relations = {(relation.schema, relation.name): relation.oid for table in found for relation in table.relations}
         places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
@@ -172,49 +171,50 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
             yield Finding("table_constraint",
-                          Sentence("The constraint %(name)s of %(owner)s is NOT VALID: old rows may fail to be copied.",
+                          Sentence("The constraint %(name)s of %(owner)s is NOT VALID, so copying old rows may fail.",
                                    name=name, owner=owner),
-                          Sentence("Correct the rows that break it, then: ALTER %(owner)s VALIDATE CONSTRAINT %(name)s",
-                                   owner=owner, name=name))
+                          Sentence("Correct the rows that violate it, then run: ALTER %(owner)s VALIDATE CONSTRAINT "
+                                   "%(name)s", owner=owner, name=name))
         for name, trigger in connection.execute(_TRIGGERS, (list(relations.values()), SCHEMA)).fetchall():
             yield Finding("table_trigger",
-                          Sentence("On the passive gateway %(name)s's trigger %(trigger)s would run too.",
-                                   name=name, trigger=trigger),
-                          f"ALTER TABLE {name} ENABLE TRIGGER {trigger} makes it run where rows are written only.")
+                          Sentence("The trigger %(trigger)s of %(name)s would also run on the passive gateway.",
+                                   trigger=trigger, name=name),
+                          Sentence("To run it only on the gateway that writes the row: ALTER TABLE %(name)s ENABLE "
+                                   "TRIGGER %(trigger)s", name=name, trigger=trigger))
 
 
 def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield findings for data outside the scope, which only one gateway would have."""
     yield from declared.findings
-    with failures("The database's tables cannot be looked at"):
+    with failures(Sentence("The database's tables cannot be inspected")):
         known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
         unknown = [one_line(f"{schema}.{name}") for schema, name in connection.execute(_STORED.encode())
                    if (schema, name) not in known and not isinstance(rule_for(name), Local)]
         if unknown:
-            more = (
-                Sentence(" and %(count)s more", count=len(unknown) - MAX_NAMES_SHOWN)
-                if len(unknown) > MAX_NAMES_SHOWN
-                else ""
-            )
+            names = ", ".join(unknown[:MAX_NAMES_SHOWN])
+            if len(unknown) > MAX_NAMES_SHOWN:
+                names = Sentence("%(names)s and %(n)s more", names=names, n=len(unknown) - MAX_NAMES_SHOWN)
             yield Finding("table_unknown",
-                          Sentence("No model or declaration names %(unknown)s%(more)s: these are not replicated.",
-                                   unknown=", ".join(unknown[:MAX_NAMES_SHOWN]), more=more),
-                          "Give HSMXCluster your models (metadata=Base.metadata), or declare each: scope={'name': "
-                          "'shared'} or 'local'. A materialized view is local: refresh it on both gateways.",
+                          Sentence("These tables have no model or declaration and are not replicated: %(names)s.",
+                                   names=names),
+                          Sentence("Pass your models to HSMXCluster (metadata=Base.metadata), or declare each table: "
+                                   "scope={'name': 'shared'} or 'local'. A materialized view is local: refresh it on "
+                                   "both gateways."),
                           blocking=not declared.tables)
         if fetch_one(connection, _LARGE_OBJECTS):
-            yield Finding("database_large_objects", "The database has large objects. They are not replicated.",
-                          "Store what both gateways need in columns of the type bytea.", blocking=False)
+            yield Finding("database_large_objects",
+                          Sentence("The database has large objects. They are not replicated."),
+                          Sentence("Store data that both gateways need in bytea columns."), blocking=False)
 
 
 def _missing(connection: Connection, schema: str, name: str) -> Finding:
-    text = Sentence("The shared table %(schema)s.%(name)s does not exist here.", schema=schema, name=name)
-    remedy = "Run the firmware's migration on this gateway (for example: flask db upgrade)."
+    text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
+    remedy = Sentence("Run the firmware's migration on this gateway (for example: flask db upgrade).")
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
-        text = Sentence("%(missing)s One of that name is in the schema %(schemas)s.",
-                        missing=text, schemas=" and ".join(others[:MAX_NAMES_SHOWN]))
-        remedy = Sentence("State the schema in its model, or for its owner: ALTER ROLE ... SET search_path. Or: "
-                          "%(remedy)s", remedy=remedy)
+        schemas = ", ".join(others[:MAX_NAMES_SHOWN])
+        text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
+        remedy = Sentence("Set the schema in the table's model, or for its owner: ALTER ROLE ... SET search_path. "
+                          "Otherwise: %(remedy)s", remedy=remedy)
     return Finding("table_missing", text, remedy)
 
 
@@ -222,36 +222,29 @@ def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding
     name = f"{table.schema}.{table.name}"
     if unlogged := [relation for relation in table.relations if not relation.logged]:
         yield Finding("table_kind",
-                      Sentence("%(schema)s.%(name)s is no ordinary, logged table.",
-                               schema=unlogged[0].schema, name=unlogged[0].name),
+                      Sentence("%(schema)s.%(name)s is not an ordinary, logged table.", schema=unlogged[0].schema,
+                               name=unlogged[0].name),
                       Sentence("Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET "
                                "LOGGED.", name=name))
         return
     if table.by_whole_row and (columns := replica_identity.left_out(connection, table)):
-        yield Finding(
-            "table_identity",
-            Sentence("%(name)s has no usable key, and its column %(columns)s is local, mirrored or generated: "
-                     "PostgreSQL cannot replicate an UPDATE or DELETE of it.", name=name, columns=columns[0]),
-            "Give it a primary key or a unique constraint that is not deferrable, over shared NOT NULL columns.",
-        )
+        yield Finding("table_identity",
+                      Sentence("%(name)s has no usable key, and its column %(columns)s is local, swapped or generated. "
+                               "PostgreSQL cannot replicate an UPDATE or DELETE on it.", name=name, columns=columns[0]),
+                      Sentence("Add a primary key, or a unique constraint on shared NOT NULL columns that is not "
+                               "deferrable."))
     for column in (table.every[shared] for shared in table.columns):
         if column.name in table.filtered_by and not column.type.portable:
             yield Finding("table_rows",
-                          Sentence("The shared rows of %(name)s are chosen by %(column)s, of the type %(declared)s. "
-                                   "PostgreSQL filters rows by built-in types only.",
-                                   name=name, column=column.name, declared=column.declared),
-                          "Make it text, for example Enum(native_enum=False).")
+                          Sentence("The shared rows of %(name)s are selected by %(column)s, which has the type "
+                                   "%(declared)s. PostgreSQL can only filter rows by built-in types.", name=name,
+                                   column=column.name, declared=column.declared),
+                          Sentence("Use a text column, for example Enum(native_enum=False)."))
         if column.type.holds_oids:
-            yield Finding(
-                "table_large_objects",
-                Sentence(
-                    "%(name)s.%(column)s can refer to large objects. They are not replicated, and "
-                    "would be missing after a fail-over.",
-                    name=name,
-                    column=column.name,
-                ),
-                sql.SQL("Declare the column local, or: ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})")
-                .format(table.identifier, sql.Identifier(column.name))
-                .as_string(connection),
-                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS),
-            )
+            statement = sql.SQL("ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})").format(
+                table.identifier, sql.Identifier(column.name)).as_string(connection)
+            yield Finding("table_large_objects",
+                          Sentence("%(name)s.%(column)s can refer to large objects. They are not replicated and would "
+                                   "be missing after a failover.", name=name, column=column.name),
+                          Sentence("Declare the column local, or run: %(statement)s", statement=statement),
+                          blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS))

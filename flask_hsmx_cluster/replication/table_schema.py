@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 from ..errors import Finding
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
@@ -96,7 +96,7 @@ def differences(
             found += _Pair(layout, passive[name], active_name, passive_name).findings()
         else:
             found.append(Finding("schema_table_missing",
-                                 Sentence("%(active_name)s shares the table %(name)s, and %(passive_name)s does not "
+                                 Sentence("%(active_name)s shares the table %(name)s, but %(passive_name)s does not "
                                           "have it.", active_name=active_name, name=name, passive_name=passive_name),
                                  migrate(passive_name)))
     return found
@@ -131,56 +131,62 @@ class _Pair:
     def _missing(self) -> Iterator[Finding]:
         if missing := [name for name in self._sent if name not in self._here]:
             yield Finding("schema_column_missing",
-                          Sentence("The table %(name)s has no column %(missing)s on %(p)s; %(a)s has.",
-                                   name=self._active.name, missing=", ".join(missing), p=self._p, a=self._a),
+                          Sentence("The table %(name)s has no column %(missing)s on %(passive)s, but it does on "
+                                   "%(active)s.", name=self._active.name, missing=", ".join(missing), passive=self._p,
+                                   active=self._a),
                           migrate(self._p))
 
     def _column(self, sent: ColumnLayout, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{sent.name}"
         if here.generated:
             yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s is computed on %(p)s and stored on %(a)s.",
-                                   name=name, p=self._p, a=self._a),
-                          Sentence("Bring both to the same firmware; %(p)s is migrated first.", p=self._p))
+                          Sentence("The column %(name)s is computed on %(passive)s and stored on %(active)s.",
+                                   name=name, passive=self._p, active=self._a),
+                          Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."))
         elif sent.type != here.type:
             fits = fits_into(sent.type, here.type)
             yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s is %(type)s on %(p)s and %(sent)s on %(a)s.",
-                                   name=name, type=here.type, p=self._p, sent=sent.type, a=self._a),
-                          Sentence("Migrate %(a)s too: after a fail-over it could not follow.", a=self._a) if fits
+                          Sentence("The column %(name)s is %(type)s on %(passive)s and %(sent)s on %(active)s.",
+                                   name=name, type=here.type, passive=self._p, sent=sent.type, active=self._a),
+                          Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.",
+                                   active=self._a) if fits
                           else migrate(self._p),
                           blocking=not fits)
         if here.required and not sent.required:
             yield Finding("schema_column_required",
-                          Sentence("The column %(name)s may be empty on %(a)s and not on %(p)s: the first empty one "
-                                   "stops it.", name=name, a=self._a, p=self._p),
-                          Sentence("Migrate %(a)s too, soon.", a=self._a), blocking=False)
+                          Sentence("The column %(name)s is nullable on %(active)s but not on %(passive)s. The first "
+                                   "NULL stops replication.", name=name, active=self._a, passive=self._p),
+                          Sentence("Migrate %(active)s soon.", active=self._a), blocking=False)
 
     def _more(self, here: ColumnLayout) -> Iterator[Finding]:
         name = f"{self._active.name}.{here.name}"
         if here.required and not here.filled and not here.generated:
             yield Finding("schema_column_required",
-                          Sentence("The column %(name)s of %(p)s may not be empty and has no default; %(a)s does not "
-                                   "send it.", name=name, p=self._p, a=self._a),
-                          "Give it a default in the database (server_default), or let it be empty.")
+                          Sentence("The column %(name)s on %(passive)s is NOT NULL and has no default, and %(active)s "
+                                   "does not send it.", name=name, passive=self._p, active=self._a),
+                          Sentence("Give it a default in the database (server_default), or make it nullable."))
         elif here.filled and not here.generated and not self._active.key:
             yield Finding("schema_column_more",
-                          Sentence("The column %(name)s has a default and exists on %(p)s only. The table has no key, "
-                                   "so %(p)s stops at the first row that is updated or deleted.", name=name, p=self._p),
-                          Sentence("Migrate %(a)s too, now.", a=self._a))
+                          Sentence("The column %(name)s has a default and exists on %(passive)s only. The table has no "
+                                   "key, so replication stops at the first update or deletion.", name=name,
+                                   passive=self._p),
+                          Sentence("Migrate %(active)s now.", active=self._a))
         elif here.travels and not here.generated:
-            yield Finding(
-                "schema_column_more", Sentence("The column %(name)s exists on %(p)s only.", name=name, p=self._p),
-                Sentence("Migrate %(a)s too: after a fail-over it could not follow.", a=self._a), blocking=False)
+            yield Finding("schema_column_more",
+                          Sentence("The column %(name)s exists on %(passive)s only.", name=name, passive=self._p),
+                          Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.",
+                                   active=self._a),
+                          blocking=False)
 
     def _identity(self) -> Iterator[Finding]:
         # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
-            keys = [", ".join(key) or "nothing" for key in (self._active.key, self._passive.key)]
+            keys = [", ".join(key) or Sentence("no key") for key in (self._active.key, self._passive.key)]
             yield Finding("schema_key_differs",
-                          Sentence("A row of %(name)s is known by %(keys)s on %(a)s and by %(other_keys)s on %(p)s.",
-                                   name=self._active.name, keys=keys[0], a=self._a, other_keys=keys[1], p=self._p),
-                          Sentence("Give both the same key; %(p)s", p=migrate(self._p)))
+                          Sentence("The key of %(name)s is (%(keys)s) on %(active)s and (%(other_keys)s) on "
+                                   "%(passive)s.", name=self._active.name, keys=keys[0], active=self._a,
+                                   other_keys=keys[1], passive=self._p),
+                          joined([Sentence("Use the same key on both gateways."), migrate(self._p)]))
 
     def _labels(self) -> Iterator[Finding]:
         here = set(self._passive.labels)
@@ -189,17 +195,18 @@ class _Pair:
                        if column in enums and (column, label) not in here]:
             column, label = missing[0]
             yield Finding("schema_column_differs",
-                          Sentence("The column %(name)s.%(column)s may be %(label)s on %(a)s and not on %(p)s.",
-                                   name=self._active.name, column=column, label=repr(label), a=self._a, p=self._p),
+                          Sentence("The column %(name)s.%(column)s allows %(label)s on %(active)s but not on "
+                                   "%(passive)s.", name=self._active.name, column=column, label=repr(label),
+                                   active=self._a, passive=self._p),
                           migrate(self._p))
 
     def _constraints(self) -> Iterator[Finding]:
         if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
             yield Finding("schema_constraint_more",
-                          Sentence("%(p)s demands more of %(name)s than %(a)s: %(more)s. A row that does not fit "
-                                   "would stop it.",
-                                   p=self._p, name=self._active.name, a=self._a, more=f"{more[0]:.120}"),
-                          Sentence("Migrate %(a)s too, soon.", a=self._a), blocking=False)
+                          Sentence("The table %(name)s has a constraint on %(passive)s that it lacks on %(active)s: "
+                                   "%(more)s. A row that violates it would stop replication.", name=self._active.name,
+                                   passive=self._p, active=self._a, more=f"{more[0]:.120}"),
+                          Sentence("Migrate %(active)s soon.", active=self._a), blocking=False)
 
 
 def fits_into(narrow: str, wide: str) -> bool:

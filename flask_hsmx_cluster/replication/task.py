@@ -6,10 +6,12 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from contextvars import copy_context
 from datetime import UTC, datetime
 from typing import Any
 
-from ..errors import ClusterError
+from ..errors import ClusterError, cause_of
+from ..sentence import Sentence
 
 log = logging.getLogger(__name__)
 #: An earlier estimate of the remaining time would be unreliable, s.
@@ -41,7 +43,8 @@ class BackgroundTask:
         if not self.under_way():
             self._began = time.monotonic()
             self._update(**self._idle | {"under_way": True, "began_at": _now()} | fields)
-            self._thread = threading.Thread(target=self._run, args=(work,), name=self._name, daemon=True)
+            run = copy_context().run  # so that the task's events name the user who started it
+            self._thread = threading.Thread(target=run, args=(self._run, work), name=self._name, daemon=True)
             self._thread.start()
 
     def _run(self, work: Callable[[], dict[str, Any] | None]) -> None:
@@ -52,10 +55,9 @@ class BackgroundTask:
         self._finish(**outcome)
 
     def _failed(self, error: Exception) -> dict[str, Any]:
-        if isinstance(error, ClusterError):
-            return {"error": error.message, "remedy": error.remedy}
-        log.error("The background task %s failed", self._name, exc_info=error)
-        return {"error": f"{error}"[:200], "remedy": "See the agent's log."}
+        if not isinstance(error, ClusterError):
+            log.error("The background task %s failed", self._name, exc_info=error)
+        return outcome_of(error)
 
     def _finish(self, **outcome: Any) -> None:
         self._update(**outcome, under_way=False, ended_at=_now(), progress=None, left_s=None)
@@ -66,6 +68,22 @@ class BackgroundTask:
     def _left_s(self, done: int, total: int) -> float | None:
         took_s = time.monotonic() - self._began
         return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_AFTER_S else None
+
+
+def explained(error: Exception) -> ClusterError:
+    """Return an error that is fit for a page. The caller logs an unexpected one."""
+    if isinstance(error, ClusterError):
+        return error
+    cause = cause_of(error) if isinstance(error, OSError) else Sentence("an internal error occurred (%(kind)s)",
+                                                                        kind=type(error).__name__)
+    return ClusterError(Sentence("The operation failed: %(cause)s.", cause=cause),
+                        Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent"))
+
+
+def outcome_of(error: Exception) -> dict[str, Any]:
+    """Return the state of a task that has failed."""
+    found = explained(error)
+    return {"error": found.message, "remedy": found.remedy}
 
 
 def _now() -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ..sentence import Sentence
 from .connections import Connection, fetch_one
 
 # The checkpoint written before the server accepts connections marks the previous end of the WAL. Only such a checkpoint
@@ -68,10 +69,11 @@ def went_back(
     """
     flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
-        return f"its write-ahead log ends at {flushed}, but {position} was received from it"
+        return Sentence("its WAL ends at %(flushed)s, but %(position)s was already received from it", flushed=flushed,
+                        position=position)
     newest = subscriber.execute(_NEWEST, (publisher_id,)).fetchone()
     if newest is not None and not fetch_one(publisher, _KNOWS, publisher_id, *newest):
-        return f"it does not know its own start number {newest[0]}"
+        return Sentence("it has no record of its own start number %(n)s", n=newest[0])
     newest = publisher.execute(_NEWEST, (publisher_id,)).fetchone()
     if newest is None or not brings_numbers or not numbered(publisher):
         return ""
@@ -79,7 +81,8 @@ def went_back(
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_one(
         subscriber, _KNOWS, publisher_id, *newest
     ):
-        return f"it has begun anew at {stands} (start number {newest[0]}), but {position} had been received from it"
+        return Sentence("it restarted at %(start)s (start number %(n)s), but %(position)s was already received from it",
+                        start=stands, n=newest[0], position=position)
     return ""
 
 
@@ -91,7 +94,8 @@ def returned_older(own: Connection, position: str) -> str:
     begin(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
     if not numbered(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
-        return f"its server began at {began}, but {position} had been received from it before"
+        return Sentence("its server started at %(start)s, but %(position)s was already received from it", start=began,
+                        position=position)
     return ""
 
 
@@ -111,5 +115,6 @@ def followed_older(follower: Connection, other: Connection) -> str:
     noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
     ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
     if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
-        return f"its write-ahead log ended at {ended}, but had come to {noted} while it followed"
+        return Sentence("its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended,
+                        noted=noted)
     return ""

@@ -135,7 +135,7 @@ def verify(
         name for subscription in subscriptions for name in replication_subscriptions.PUBLICATIONS_OF[subscription]
     ]
     slots = tuple(replication_subscriptions.slot_of(subscription, passive_id) for subscription in subscriptions)
-    with failures("The data cannot be compared"), ThreadPoolExecutor(1) as executor:
+    with failures(Sentence("The data cannot be compared")), ThreadPoolExecutor(1) as executor:
         tables = list(shared_tables(active, publications, scope).values())
         ours = counterparts(passive, tables)
         expected = [_expected(active, table) for table in tables]
@@ -249,10 +249,10 @@ class _Comparison:
         deadline = time.monotonic() + MAX_APPLY_S
         while (lacking := fetch_one(self._active, _LACKING, position, list(self._slots))) is None or lacking > 0:
             if time.monotonic() > deadline:
-                much = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking) or "its first copy"
-                raise DatabaseFailure(Sentence("The passive gateway is still catching up: it lacks %(much)s.",
-                                               much=much),
-                                      "Repeat it later.")
+                size = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
+                behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
+                raise DatabaseFailure(behind if size else Sentence("The initial copy is not complete yet."),
+                                      Sentence("Try again later."))
             time.sleep(0.005)
 
 

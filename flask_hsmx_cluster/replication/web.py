@@ -40,7 +40,7 @@ def data() -> Response:
 
 @needs("view")
 def coverage() -> Response:
-    """Return what is shared of every table and field."""
+    """Return which tables and columns are shared."""
     return jsonify(state().coverage().as_dict())
 
 
@@ -59,13 +59,13 @@ def quarantine_row(row_id: int) -> Response:
 
 @needs("view")
 def swept() -> Response:
-    """Return how far it is with many rows."""
+    """Return the progress of the bulk action."""
     return _reply("swept")
 
 
 @needs("view")
 def aside() -> Response:
-    """Return what a gateway has put aside."""
+    """Return a gateway's archived data."""
     return _reply("aside")
 
 

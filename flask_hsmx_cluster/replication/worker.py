@@ -27,7 +27,7 @@ from . import (
     write_fence,
 )
 from .checks import Checking
-from .commit_mode import FollowerMonitor, Pace
+from .commit_mode import FlushControl, FollowerMonitor
 from .config import PeerDatabase, ReplicatorConfig, config_from
 from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
 from .follow import Following, Other
@@ -40,6 +40,7 @@ from .requirements import not_listening, survey
 from .scope import Scope, mirror_trigger_sql
 from .sequences import Sequences
 from .subscriptions import ApplyStalls, Launcher
+from .task import explained
 from .verify import Verifying
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
@@ -73,9 +74,9 @@ class Replicator:
         self._read_only: list[Finding] = []  #: why the last promotion failed
         self.watch = FollowerMonitor(self.connection, lambda: self.setup)
         self.verifying = Verifying()
-        self._pace = Pace(
+        self._flush_control = FlushControl(
             self._open,
-            lambda: connect(self._peer_here, "hsmx_cluster pace", **FAST_KEEPALIVES),
+            lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
             lambda: [
                 subscriptions.slot_of(name, self.setup.node_id)
                 for name in subscriptions.subscriptions(self.setup.scope)
@@ -87,7 +88,7 @@ class Replicator:
             lambda: self._open(FOLLOWING),
             lambda: self.setup.scope,
             self._require_same,
-            lambda: self._pace.keep(anew=True),
+            lambda: self._flush_control.ensure_running(restart=True),
         )
         self.checking = Checking(lambda: self._open(FOLLOWING))
         self.quarantine = QuarantineView(
@@ -154,7 +155,7 @@ class Replicator:
             return {"changed": []}
         self._reach_by(peer, addresses)
         if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
-            self._pace.keep(anew=True)
+            self._flush_control.ensure_running(restart=True)
         return {"changed": changed}
 
     def _part(self, connection: Connection) -> None:
@@ -224,7 +225,7 @@ class Replicator:
 
     def layouts(self, dsn: str, scope: str, names: list[str]) -> dict[str, Any]:
         """Return the layouts of the named shared tables."""
-        with connect(dsn) as connection, failures("The shared tables cannot be looked at"):
+        with connect(dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
             found = table_checks.declared_layouts(connection, Scope.from_json(scope))
         return {"layouts": [layout.to_dict() for name, layout in found.items() if name in names]}
 
@@ -242,7 +243,7 @@ class Replicator:
     @property
     def setup(self) -> ReplicatorConfig:
         if self._setup is None:
-            raise RequestRefused("The replicator is not set up yet.", "Wait a moment.")
+            raise RequestRefused(Sentence("Replication is not set up yet."), Sentence("Try again in a moment."))
         return self._setup
 
     def connection(self) -> Connection:
@@ -269,7 +270,8 @@ class Replicator:
 
     def _require_peer(self) -> None:
         if not self._peer_here:
-            raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
+            raise RequestRefused(Sentence("The other gateway's database is not known yet."),
+                                 Sentence("Try again in a moment."))
 
     # -- the failover path -------------------------------------------------------------------------------------
 
@@ -288,18 +290,18 @@ class Replicator:
             self._applied, self._given_up, self._read_only = {}, False, []
         return {"term": term, "lsn": fork.lsn, "synchronous": commit_mode.name(connection) == SUBSCRIPTION}
 
-    def _rehearse(self, sequences: Sequences) -> None:
+    def _warm_up(self, sequences: Sequences) -> None:
         """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
         with self._promoting:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
             if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
-                promotion.rehearse(self._promoter, sequences)
+                promotion.warm_up(self._promoter, sequences)
 
     def renew(self, term: int, until_s: float) -> dict[str, Any]:
         """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
         if write_fence.renew(self.connection(), term, until_s):
-            promotion.rehearse_giving_up(self.connection())
+            promotion.warm_up_handover(self.connection())
             return {"renewed": True}
         self._number()  # before any write, so that the peer can detect a restored server
         return {"renewed": False, **self.promote(term, until_s)}
@@ -357,7 +359,7 @@ class Replicator:
                 timelines.number(self.connection(), self.setup.node_id)
                 self._numbered = True
 
-    # -- periodic work ----------- -----------------------------------------------------------------------------
+    # -- periodic work -----------------------------------------------------------------------------------------
 
     def tend_active(self) -> dict[str, Any]:
         """On the active gateway: complete a takeover, and publish the sequence positions."""
@@ -382,7 +384,7 @@ class Replicator:
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None:
             self._sequences = self._sequences.now(connection)
-            self._rehearse(self._sequences)
+            self._warm_up(self._sequences)
         streams = subscriptions.streams(connection)
         # A conflicting local row is never overwritten: an operator decides.
         self._stalled = self._stalls.look(streams, _boot_time_s()) and not is_conflict(checks.last_failure(connection))
@@ -394,7 +396,7 @@ class Replicator:
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
             subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
             if self._peer_here:
-                self._pace.keep()
+                self._flush_control.ensure_running()
                 self._launcher.look(connection, streams, time.monotonic())
         return {"streams": [stream.__dict__ for stream in streams]}
 
@@ -408,7 +410,8 @@ class Replicator:
         """Return the positions at which our data diverged, for the peer's rejoin. Refused until we are promoted."""
         connection, setup = self.connection(), self.setup
         if not promotion.settle(connection, setup.scope, setup.peer_id):
-            raise RequestRefused("The active gateway's database is not writable yet.", "It is tried again by itself.")
+            raise RequestRefused(Sentence("The active gateway's database is not writable yet."),
+                                 Sentence("The gateway retries automatically."))
         self._number()
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
@@ -422,9 +425,10 @@ class Replicator:
         """On the passive gateway: start following in the background. ``fork`` is the peer's :meth:`fork`."""
         setup = self.setup
         if setup.peer is None or not self._peer_dsn:
-            raise RequestRefused("The other gateway's database is not known yet.", "Wait a moment.")
+            raise RequestRefused(Sentence("The other gateway's database is not known yet."),
+                                 Sentence("Try again in a moment."))
         if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
-            raise RequestRefused("This gateway has become the active one.")
+            raise RequestRefused(Sentence("This gateway has become active."))
         self._applied = {}  # these positions may refer to another WAL history
         due, self._stalled = self._stalled and not self.following.state()["error"], False  # fix that error first
         stalled = self._stalls.take(_boot_time_s()) if due else frozenset[str]()
@@ -442,7 +446,7 @@ class Replicator:
     def look(self) -> dict[str, Any]:
         """Return the state of this gateway's database, for people."""
         connection = self.connection()
-        with failures("The state of the database cannot be read"):
+        with failures(Sentence("The state of the database cannot be read")):
             row = connection.execute(
                 b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
                 b"current_setting('server_version'), pg_database_size(current_database()), "
@@ -522,15 +526,15 @@ class ReplicationWorker:
         try:
             age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - message["at"]
             if age_s > message.get("within_s", STALE_S) and verb not in ALWAYS:
-                raise RequestRefused(Sentence("The database stood still for %(seconds)s s: what was asked for is out "
-                                              "of date.", seconds=f"{age_s:.1f}"))
-            with failures("PostgreSQL failed"):
+                raise RequestRefused(Sentence("The database was stalled for %(seconds)s s, so the request expired.",
+                                              seconds=f"{age_s:.1f}"))
+            with failures(Sentence("The database operation failed")):
                 result = self._verbs[verb](**message["arguments"])
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
         except Exception as error:
             log.exception("Verb %s failed", verb)
-            return {"ok": False, "error": ClusterError(f"{verb}: {error}".splitlines()[0][:300]).as_dict()}
+            return {"ok": False, "error": explained(error).as_dict()}
         if verb in ("promote", "renew"):
             self._watching.set()
         elif verb in ("yield", "demote", "forget"):
@@ -544,7 +548,7 @@ class ReplicationWorker:
             try:
                 found = self._replicator.watch.look()
             except Exception as error:
-                log.debug("The follower cannot be looked at: %s", error)
+                log.debug("The passive gateway's replication state cannot be read: %s", error)
                 found = {"streaming": False, "caught_up": False, "filled": True, "lag_bytes": 0, "kept_bytes": 0,
                          "wal_status": "", "brake_ms": 0}  # fmt: skip
             if self._watching.is_set():

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from psycopg import sql
 
+from ..sentence import Sentence
 from . import table_checks
 from .catalog import Relation, SharedTable
 from .connections import Connection, failures, table
@@ -45,7 +46,7 @@ WITH revoked AS (DELETE FROM hsmx_cluster.lease RETURNING term)
 SELECT setval('hsmx_cluster.unhindered', 0), setval('hsmx_cluster.lease_until_cs', 0),
     setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.brake_until_cs', 0)
 FROM (SELECT count(*) FROM revoked) AS counted"""
-_BRAKE = b"""
+_THROTTLE = b"""
 SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs', %s),
     setval('hsmx_cluster.unhindered', %s)
 FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
@@ -77,12 +78,12 @@ def revoke(connection: Connection) -> None:
     connection.execute(_REVOKE, prepare=True)
 
 
-def brake(connection: Connection, ms: int, until_s: float) -> None:
+def throttle(connection: Connection, ms: int, until_s: float) -> None:
     """Slow each transaction that writes shared data by that much, until that boot time, s; 0 ends throttling.
 
     Does nothing where no lease is granted.
     """
-    connection.execute(_BRAKE, (ms, int(until_s * 100) if ms else 0, int(not ms)), prepare=True)
+    connection.execute(_THROTTLE, (ms, int(until_s * 100) if ms else 0, int(not ms)), prepare=True)
 
 
 # As in pg_trigger.tgtype.
@@ -137,7 +138,7 @@ def arm(connection: Connection, scope: Scope) -> None:
 
     :raises DatabaseFailure: a table is not ours to guard.
     """
-    with failures("The guard cannot be put on the shared tables"), connection.transaction():
+    with failures(Sentence("Write protection cannot be installed on the shared tables")), connection.transaction():
         wanted = list(_wanted(connection, scope))
         found = {trigger.place: trigger for trigger in _found(connection)}
         _drop(connection, set(found) - {trigger.place for trigger in wanted})
@@ -146,7 +147,7 @@ def arm(connection: Connection, scope: Scope) -> None:
                 connection.execute(trigger.make())
 
 
-def unguarded(connection: Connection, scope: Scope) -> list[str]:
+def unprotected(connection: Connection, scope: Scope) -> list[str]:
     """Return the shared tables and partitions whose guard is missing or wrong."""
     found = set(_found(connection))
     return sorted({f"{guard.schema}.{guard.table}" for guard in _wanted(connection, scope) if guard not in found})

@@ -71,7 +71,8 @@ def register(app: Flask) -> None:
 def _wrap_error_handling(app: Flask, **_extra: Any) -> None:
     """Wrap the app's error handling at request time, because an ``Api`` created after ``init_app`` wraps it, too."""
     if not isinstance(app.handle_user_exception, _FallbackHandler):
-        app.handle_user_exception = _FallbackHandler(app.handle_user_exception)  # type: ignore[method-assign, assignment]
+        app.handle_user_exception = _FallbackHandler(
+            app.handle_user_exception)  # type: ignore[method-assign, assignment]
 
 
 class _FallbackHandler:
@@ -139,12 +140,11 @@ def _not_active_error() -> NotActive:
         status = {"node": {"role": "unknown"}, "virtual_ips": []}
     if status["node"]["role"] == "active":
         return NotActive(
-            _("This gateway is the active one, but its database does not accept changes at this moment. Nothing was "
-              "saved."),
-            _("Wait a few seconds, then do it again."))
+            _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
+            _("Wait a few seconds, then try again."))
     return NotActive(
-        _("This gateway stands by: what both gateways share is changed on the active one. Nothing was saved."),
-        _("Open the active gateway, and do it again there."),
+        _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
+        _("Open the active gateway and try again there."),
         [_url(vip["address"]) for vip in status["virtual_ips"]])
 
 

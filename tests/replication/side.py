@@ -114,7 +114,7 @@ class Side:
 
     def tend_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
-        promotion.rehearse(self.promoter, self.sequences)
+        promotion.warm_up(self.promoter, self.sequences)
         subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
         subscriptions.streams(self.connection)
 

@@ -146,13 +146,13 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
     for gateway in (gateways.a, gateways.b):
         subscriptions.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
-    done = checks.take_up(gateways.b.connection, gateways.a.connection, MORE)
+    done = checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     assert done == ["bill: being copied, and followed afterwards"]
     gateways.a.execute("INSERT INTO bill VALUES (3, 30)")
     wait_for(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
     (kept,) = gateways.b.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'hsmx_cluster_aside'")
     assert gateways.b.execute(f'SELECT * FROM hsmx_cluster_aside."{kept[0]}"') == [(9, 90)]
-    assert checks.take_up(gateways.b.connection, gateways.a.connection, MORE) == []
+    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
 
 
 def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the_rejoin(gateways: TwoGateways) -> None:
@@ -183,7 +183,7 @@ def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGatew
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
     subscriptions.publish(gateways.a.connection, MORE)
-    assert checks.take_up(gateways.b.connection, gateways.a.connection, SCOPE) == []
+    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, SCOPE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(9,)]
 
 
@@ -245,7 +245,7 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
 def test_a_guard_that_was_disabled_is_armed_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
-    assert checks.unguarded(parts.connection, PARTS) == ["public.part_1"]
+    assert checks.unprotected(parts.connection, PARTS) == ["public.part_1"]
 
 
 def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gateway) -> None:
@@ -374,5 +374,5 @@ def test_a_replicator_shares_what_is_there_and_the_rest_once_it_is_made(pair: Pa
         assert {one.table for one in published(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])} == {
             "bill"
         }
-        assert checks.unguarded(connection, declared) == []
+        assert checks.unprotected(connection, declared) == []
         replicator.close()

@@ -90,7 +90,7 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
     both.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         both.app(both.b, "DELETE FROM p2")
-    assert not checks.unguarded(both.b.connection, both.scope)
+    assert not checks.unprotected(both.b.connection, both.scope)
     assert not subscriptions.adjustments(both.b.connection, both.scope)
 
 
@@ -141,7 +141,7 @@ def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: 
     wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 0)  # it is not confirmed
     assert checks.compare(both.b.connection, both.a.connection, both.scope, "b", "a")[0].blocking
     both.app(both.a, f"ALTER TABLE t ADD v {column}")
-    assert checks.fetch_anew(both.b.connection, both.a.connection)
+    assert checks.resync_recreated(both.b.connection, both.a.connection)
     both.rejoin(both.b, both.a, NO_FORK)
     assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
 
@@ -159,7 +159,7 @@ def test_a_table_without_a_key_is_added_to_a_running_pair(host: Host) -> None:
     both = host()
     both.migrate("CREATE TABLE tag (a int, b json)")
     both.renew(shared("t", "tag"))
-    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
     both.app(both.a, "INSERT INTO tag VALUES (1, '1'); UPDATE tag SET a = 2; INSERT INTO t DEFAULT VALUES")
     both.arrives("SELECT a, id FROM tag, t", [(2, 1)])
 
@@ -281,7 +281,7 @@ def test_a_new_table_is_copied_whatever_limits_the_host_has_set(host: Host) -> N
     both.app(both.a, "INSERT INTO new SELECT generate_series(1, 100000)")
     both.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
     both.renew(shared("t", "new"))
-    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
     both.arrives("SELECT count(*) FROM new", [(100000,)])
 
 
@@ -337,7 +337,7 @@ def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
     both.app(both.a, "INSERT INTO bill VALUES (1)")
     both.app(both.b, "ALTER TABLE bill ADD CHECK (id > 1)")
     both.renew(shared("t", "bill"))
-    checks.take_up(both.b.connection, both.a.connection, both.scope)
+    checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
     wait_for(lambda: "bill_id_check" in checks.last_failure(both.b.connection))
     found = checks.look(both.b.connection, checks.Gateway(both.scope, both.scope, "b", "a", both.a.id), None)
     assert "table_copying" in {finding.key for finding in found.findings}

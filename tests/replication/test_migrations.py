@@ -115,7 +115,7 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
         migrate(migrations, gateway)
         subscriptions.publish(gateway.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (1, 10)")
-    checks.take_up(b.connection, a.connection, WITH_BILL)
+    checks.subscribe_new_tables(b.connection, a.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (2, 20)")
     wait_for(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
 
@@ -128,7 +128,7 @@ def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
     migrations = Migrations(tmp_path, ROOM_ANEW)
     migrate(migrations, b)
     subscriptions.publish(b.connection, SCOPE)
-    checks.take_up(b.connection, a.connection, SCOPE)
+    checks.subscribe_new_tables(b.connection, a.connection, SCOPE)
     wait_for(lambda: b.execute("SELECT number FROM room") == [(1,)])
     migrate(migrations, a)
     a.execute("INSERT INTO room VALUES ('north', 2)")
@@ -143,10 +143,10 @@ def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
     subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
-    assert "room: made anew" in checks.fetch_anew(b.connection, a.connection)[0]
+    assert "room: made anew" in checks.resync_recreated(b.connection, a.connection)[0]
     gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)] and b.quarantine() == ()
-    assert checks.fetch_anew(b.connection, a.connection) == []
+    assert checks.resync_recreated(b.connection, a.connection) == []
 
 
 def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways, tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 
+from ... import user
 from ...agent.cluster import Cluster
 from ...agent.scheduler import Periodic
 from ...agent.workers import ReplicatorProcess
@@ -17,8 +18,9 @@ from ...verbs import MAX_ROWS
 from .. import peer_replies
 from ..events import news
 from ..peer_replies import record
-from .bulk import ACTIONS, BulkActions, BulkJob, event, rows
+from .bulk import ACTIONS, BulkActions, BulkJob, event
 from .filter import STATES, VALUES, Filter
+from .label import name_of
 
 #: Interval between requests for the peer's quarantine count, s.
 PEER_INTERVAL_S = 10.0
@@ -67,12 +69,13 @@ class DataAdmin:
         self._link = link
         self._look = look
         self._before: Json | None = None
+        self._verified_by = ""
         self._peer_waiting: tuple[str, int] | None = None
-        self._bulk = BulkJob(BulkActions(link.ask, self._make_again, self._record_bulk))
+        self._bulk = BulkJob(BulkActions(link.ask, self._reapply_some, self._record_bulk))
         nested_s = PEER_TIMEOUT_S / 2  # these requests may be sent while one from the peer is being served
         self._requests = {
             "data_look": _Request(lambda: link.ask("look"), _NOTHING, peer_replies.LOOK),
-            "data_verify": _Request(lambda: link.ask("verify"), _NOTHING, peer_replies.COMPARISON),
+            "data_verify": _Request(self._verify, _NOTHING, peer_replies.COMPARISON),
             "data_make": _Request(self._make, _CHANGE, Any, repeatable=False, timeout_s=nested_s),
             "data_make_some": _Request(self._make_some, _ROWS, peer_replies.MADE, repeatable=False, timeout_s=nested_s),
             "data_quarantine": _Request(self._page, _PAGE, peer_replies.PAGE),
@@ -96,33 +99,34 @@ class DataAdmin:
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each job, by name."""
         return {
-            "data: what is new": (NEWS_INTERVAL_S, self.record_events),
-            "data: other gateway": (PEER_INTERVAL_S, self.ask_peer),
+            Sentence("data: events"): (NEWS_INTERVAL_S, self.record_events),
+            Sentence("data: other gateway"): (PEER_INTERVAL_S, self.ask_peer),
         }
 
     def record_events(self) -> str:
         """Record the changes since the previous call as events."""
         seen = self._look()
         if not seen or not seen.get("following"):
-            return "nothing was seen yet"
+            return Sentence("no report yet")
         before, self._before = self._before, seen
         found = news(before, seen, self._peer_name()) if before is not None else []
         for change in found:
-            self._cluster.store.record(change.kind, change.severity, change.text, change.evidence)
-        return f"{len(found)} events"
+            with user.acting(self._verified_by if change.kind.startswith("verif") else ""):
+                self._cluster.store.record(change.kind, change.severity, change.text, change.evidence)
+        return Sentence("events: %(n)s", n=len(found))
 
     def ask_peer(self) -> str:
         """Fetch the number of rows that wait in the peer's quarantine."""
         peer = self._peer_id()
         if not peer or not self.shared:
             self._peer_waiting = None
-            return "no other gateway" if self.shared else "the database is not shared"
+            return Sentence("no other gateway") if self.shared else Sentence("the database is not shared")
         try:
             seen = self._rpc.ask("data_look", 5.0)
             self._peer_waiting = peer, peer_replies.read(_Number, seen.get("quarantined"))
         except ClusterError as error:
-            return f"not known: {error.message}"
-        return f"{self._peer_waiting[1]} rows wait there"
+            return error.message
+        return Sentence("Now in quarantine: %(n)s", n=self._peer_waiting[1])
 
     # -- what is shown ----------------------------------------------------------------------------------------
 
@@ -142,10 +146,9 @@ class DataAdmin:
         """Return an alarm for each gateway that has rows waiting."""
         return [
             Alarm(f"quarantine_{gateway['node'][:8]}", "warning",
-                  Sentence("%(waiting)s that %(name)s wrote, and the other gateway never had, %(value)s in quarantine.",
-                           waiting=rows(gateway["waiting"]), name=gateway["name"],
-                           value="waits" if gateway["waiting"] == 1 else "wait"),
-                  "Open the page Quarantine: make each again, or discard it.")
+                  Sentence("Changes in quarantine on %(name)s: %(n)s. They never reached the other gateway.",
+                           name=gateway["name"], n=f"{gateway['waiting']:,}"),
+                  Sentence("Open the Quarantine page, then apply each change again or discard it."))
             for gateway in self.quarantine_status()
             if gateway["waiting"]
         ]
@@ -175,6 +178,10 @@ class DataAdmin:
 
     # -- on this gateway --------------------------------------------------------------------------------------
 
+    def _verify(self) -> Json:
+        self._verified_by = user.current()
+        return self._link.ask("verify")
+
     def _page(self, limit: int, **only: Any) -> Json:
         return self._link.ask("quarantine", names=self._names(), limit=min(max(1, limit), MAX_ROWS), **only)
 
@@ -186,21 +193,22 @@ class DataAdmin:
         done = self._link.ask("mark", ids=ids, before=before, after=after)["marked"]
         if done:
             self._cluster.store.record("discarded", "info",
-                                       Sentence("%(done)s in quarantine discarded", done=rows(done)))
+                                       Sentence("Quarantined changes discarded: %(n)s", n=f"{done:,}"))
         return {"discarded": done}
 
     def _reapply(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
+        row = self._row(row_id)
         if self._cluster.role() == "active":
             self._link.ask("make", row_id=row_id, there=False, overwrite=overwrite, seen=seen)
         else:
             self._forward("data_make", row_id=row_id, overwrite=overwrite, seen=seen)
         before, after = ACTIONS["reapply"]
         self._link.ask("mark", ids=[row_id], before=before, after=after)
-        how = ", in place of the present one" if overwrite else ""
-        text = Sentence("Row %(row_id)s of the quarantine was made again on the active gateway%(how)s",
-                        row_id=row_id, how=how)
-        self._cluster.store.record("reapplied", "info", text)
-        return {"made": True}
+        name = name_of(row)
+        text = Sentence("The quarantined change to %(name)s was applied again on the active gateway", name=name)
+        evidence = (Sentence("The current row was overwritten"),) if overwrite else ()
+        self._cluster.store.record("reapplied", "info", text, evidence)
+        return {"made": True, "name": name}
 
     def _make(self, row_id: int, overwrite: bool = False, seen: str = "") -> Json:
         self._require_active()
@@ -212,9 +220,10 @@ class DataAdmin:
 
     def _require_active(self) -> None:
         if self._cluster.role() != "active":
-            raise RequestRefused("This gateway is not the active one.", "Try again when the roles are settled.")
+            raise RequestRefused(Sentence("This gateway is not active."),
+                                 Sentence("Try again when the failover has finished."))
 
-    def _make_again(self, ids: list[int]) -> Json:
+    def _reapply_some(self, ids: list[int]) -> Json:
         if self._cluster.role() == "active":
             return self._link.ask("make_some", ids=ids, there=False)
         reply = self._forward("data_make_some", ids=ids)
@@ -233,17 +242,17 @@ class DataAdmin:
 
     def _delete_archive(self, name: str) -> Json:
         gone = self._link.ask("drop_aside", name=name)
-        since = Sentence(", kept since %(kept_at)s", kept_at=gone["kept_at"]) if gone["kept_at"] else ""
-        text = Sentence("What this gateway had put aside was deleted: %(tables)s tables, %(rows)s rows%(since)s",
-                        tables=gone["tables"], rows=f"{gone['rows']:,}", since=since)
-        self._cluster.store.record("aside_deleted", "info", text, (Sentence("schema %(name)s", name=name),))
+        text = Sentence("Archived data was deleted on this gateway (tables: %(tables)s, rows: %(rows)s)",
+                        tables=gone["tables"], rows=f"{gone['rows']:,}")
+        since = [Sentence("Archived on %(at)s", at=gone["kept_at"])] if gone["kept_at"] else []
+        self._cluster.store.record("aside_deleted", "info", text, (Sentence("schema %(name)s", name=name), *since))
         return gone
 
     def _is_here(self, node: str) -> bool:
         if node in ("", self._cluster.node_id):
             return True
         if node != self._peer_id():
-            raise RequestRefused("There is no such gateway in the cluster.", "Look at the list again.")
+            raise RequestRefused(Sentence("There is no such gateway in the cluster."), Sentence("Reload the list."))
         return False
 
     def _peer_id(self) -> str:
@@ -252,7 +261,7 @@ class DataAdmin:
         return peer.node_id if peer else ""
 
     def _peer_name(self) -> str:
-        return self._names().get(self._peer_id(), "the other gateway")
+        return self._names().get(self._peer_id(), Sentence("the other gateway"))
 
     def _names(self) -> dict[str, str]:
         heads = self._cluster.heads()
@@ -263,7 +272,9 @@ def _chosen(**fields: Any) -> Filter:
     """Return the filter of a bulk action. It needs ``ids`` or ``upto``, or it would hit rows that nobody has seen."""
     only = Filter(**fields)
     if not only.ids and not only.upto:
-        raise RequestRefused("No row was chosen.", "Name rows, or with `upto` the last one that you have seen.")
+        raise RequestRefused(Sentence("No change was selected."),
+                             Sentence("Pass the ids of the changes, or pass the newest id that you have seen as "
+                                      "`upto`."))
     return only
 
 
@@ -274,9 +285,8 @@ class DataVerbs:
 
     def _shared(self) -> DataAdmin:
         if self._data_admin is None or not self._data_admin.shared:
-            raise RequestRefused(
-                "This gateway's database is not shared.", "Make it ready: flask cluster database prepare"
-            )
+            raise RequestRefused(Sentence("This gateway's database is not shared."),
+                                 Sentence("Run `flask cluster database prepare` as root."))
         return self._data_admin
 
     def verify(self) -> Json:

@@ -14,6 +14,7 @@ from typing import Any, Final
 from psycopg import sql
 
 from ...errors import RequestRefused
+from ...sentence import Sentence
 from ..catalog import Name, SharedTable, Wanted, describe
 from ..connections import Connection, fetch_one, table
 from ..row_sql import listed
@@ -132,13 +133,14 @@ def _largest(connection: Connection, name: str) -> tuple[ArchivedTable, ...]:
 def drop(connection: Connection, name: str) -> Archive:
     """Delete an archive and return its description. Dependent objects, such as views, prevent this.
 
-    :raises RequestRefused: there is no such set, or it is being made.
+    :raises RequestRefused: there is no such archive, or it is being written.
     """
     known = {archive.name: archive for archive in sets(connection)} if _SET_NAME.fullmatch(name) else {}
     if name not in known:
-        raise RequestRefused("There is nothing put aside by that name.", "Look at the list again.")
+        raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
     if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
-        raise RequestRefused("The first copy is under way: until it is complete this is kept.", "Wait for its end.")
+        raise RequestRefused(Sentence("This archive cannot be deleted during the initial copy."),
+                             Sentence("Wait for the copy to finish."))
     while tables := connection.execute(_TABLES.encode(), (name, DROP_AT_ONCE)).fetchall():
         names = sql.SQL(", ").join(table(name, copy) for _whole, copy, *_size in tables)
         connection.execute(sql.SQL("DROP TABLE {}").format(names))

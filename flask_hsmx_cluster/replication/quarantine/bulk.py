@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ...decision.events import Severity
 from ...errors import ClusterError, RequestRefused
+from ...sentence import Sentence, joined
 from ..task import BackgroundTask
 from .filter import Filter
 
@@ -71,11 +72,11 @@ class BulkJob(BackgroundTask):
         only = replace(only, state=ACTIONS[action][0])
         with self._lock:
             if self.under_way():
-                raise RequestRefused("Many changes of this quarantine are being worked on already.",
-                                     "Wait for its end, or stop it.")  # fmt: skip
+                raise RequestRefused(Sentence("Another bulk action is already running on this quarantine."),
+                                     Sentence("Wait for it to finish, or stop it."))  # fmt: skip
             total = int(self._actions.ask("quarantine_count", state=only.state, **only.bulk_arguments())["rows"])
             if not total:
-                raise RequestRefused("There is no such row in quarantine.", "Look at the list again.")
+                raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
             self._start(lambda: self._work(action, only), action=action, table=only.table, batch=only.batch,
                         chosen=len(only.ids), total=total)  # fmt: skip
@@ -118,7 +119,8 @@ class BulkJob(BackgroundTask):
             found = self._retry(lambda ids=ids: self._actions.make(ids))  # type: ignore[misc]
             # If a reply is lost, the retry finds the rows already applied and reports them as made.
             if not found["made"] and not found["unfit"]:
-                raise RequestRefused("The active gateway has not said what became of the changes.", "Try again.")
+                raise RequestRefused(Sentence("The active gateway did not report the result of the changes."),
+                                     Sentence("Try again."))
             if found["made"]:
                 self._retry(lambda found=found: self._actions.ask(  # type: ignore[misc]
                     "mark", ids=found["made"], before="kept", after="reapplied"))
@@ -153,35 +155,31 @@ class BulkJob(BackgroundTask):
         self._update(**fields, done=done, unfit=unfit, left_s=self._left_s(done + unfit, self._state["total"]))
 
 
-#: Per action: the event kind, and the wording for its start and its end.
-_EVENT_WORDS: Final = {
-    "reapply": ("reapplied", "Making changes of the quarantine again", "made again on the active gateway"),
-    "discard": ("discarded", "Discarding changes in quarantine", "in quarantine discarded"),
-    "restore": ("restored", "Taking back what was discarded from quarantine", "taken back: they wait in quarantine"),
-}  # fmt: skip
-
-
 def event(state: dict[str, Any]) -> tuple[str, Severity, str, tuple[str, ...]]:
     """Return the event for the start or end of a job: kind, severity, text, evidence."""
-    kind, doing, done = _EVENT_WORDS[state["action"]]
-    which = f" of {state['table']}" if state["table"] else ""
-    if state["chosen"]:
-        which = f" among {state['chosen']:,} chosen ones{which}"
-    if state["batch"]:
-        which += f", of the rejoin {state['batch'][:8]}"
+    n = f"{state['total' if state['under_way'] else 'done']:,}"
+    kind, started, ended = {
+        "reapply": ("reapplied", Sentence("Started to apply quarantined changes again: %(n)s", n=n),
+                    Sentence("Quarantined changes applied again: %(n)s", n=n)),
+        "discard": ("discarded", Sentence("Started to discard quarantined changes: %(n)s", n=n),
+                    Sentence("Quarantined changes discarded: %(n)s", n=n)),
+        "restore": ("restored", Sentence("Started to restore discarded changes: %(n)s", n=n),
+                    Sentence("Discarded changes restored to quarantine: %(n)s", n=n)),
+    }[state["action"]]  # fmt: skip
+    selection = [
+        Sentence("selected: %(n)s", n=f"{state['chosen']:,}") if state["chosen"] else "",
+        Sentence("table %(table)s", table=state["table"]) if state["table"] else "",
+        Sentence("resync %(batch)s", batch=state["batch"][:8]) if state["batch"] else "",
+    ]
     if state["under_way"]:
-        return kind, "info", f"{doing} has begun: {state['total']:,}{which}", ()
-    text = f"{rows(state['done'])}{which} {done}"
-    if state["unfit"]:
-        text += f"; {rows(state['unfit'])} did not fit and still wait"
-    if state["stopped"]:
-        text += "; it was stopped"
-    evidence = tuple(f"{reason['rows']:,} times, such as: {reason['example']}" for reason in state["reasons"])
-    if state["error"]:
-        return kind, "warning", f"{text}; then it failed", (state["error"], *evidence)
-    return kind, "info", text, evidence
-
-
-def rows(count: int) -> str:
-    """Return a number of changes in words."""
-    return "1 change" if count == 1 else f"{count:,} changes"
+        return kind, "info", joined([started, *selection], "; "), ()
+    text = joined([
+        ended, *selection,
+        Sentence("still in quarantine because of conflicts: %(n)s", n=f"{state['unfit']:,}") if state["unfit"] else "",
+        Sentence("the action was stopped") if state["stopped"] else "",
+        Sentence("the action then failed") if state["error"] else "",
+    ], "; ")  # fmt: skip
+    evidence = tuple(
+        Sentence("Conflicts: %(n)s, for example: %(example)s", n=f"{reason['rows']:,}", example=reason["example"])
+        for reason in state["reasons"])
+    return (kind, "warning", text, (state["error"], *evidence)) if state["error"] else (kind, "info", text, evidence)

@@ -15,8 +15,7 @@ from ...extension import state as extension
 from ...settings.values import Json
 from ...signals import event_recorded
 from ...text import status as words
-from ...translate import gettext as _
-from ...translate import ngettext
+from ...translate import format_time
 from ..cli import database
 from . import text as quarantine_words
 from .filter import Filter
@@ -31,7 +30,10 @@ LOOK_INTERVAL_S = 0.5
 
 @command
 def verify(as_json: bool) -> None:
-    """Compare the shared tables of both gateways, while writes go on. Ends with 1 if they differ."""
+    """Compare the data of both gateways.
+
+    Writes are not blocked. Exits with 1 if the shared tables differ.
+    """
     found = call("verify")
     while found["under_way"]:
         if found["progress"] and not as_json:
@@ -39,7 +41,7 @@ def verify(as_json: bool) -> None:
         time.sleep(VERIFY_LOOK_INTERVAL_S)
         found = call("verified")
     if found["error"]:
-        raise RequestRefused(found["error"], _("See whether both databases run."))
+        raise RequestRefused(found["error"], "Check that PostgreSQL is running on both gateways.")
     result = found["result"]
     if as_json:
         print_json(result)
@@ -49,14 +51,14 @@ def verify(as_json: bool) -> None:
                 continue
             keys = "; ".join(",".join(key) for key in table["differing"])
             say(f"{'=' if table['equal'] else '≠'} {table['table']}: {table['rows']} {keys}".rstrip())
-        say(_("Both gateways have the same data.") if result["equal"] else _("The data differs."))
+        say("Both gateways have the same data." if result["equal"] else "The data differs.")
     if not result["equal"]:
         sys.exit(1)
 
 
 def on_gateway(function: Function) -> Function:
-    """Add the option that names the gateway on which the rows lie."""
-    text = "Name of the gateway on which they lie. Default: this one."
+    """Add the option that names the gateway that holds the data."""
+    text = "Gateway that holds the data. Default: this gateway."
     return click.option("--on", "name", default="", metavar="GATEWAY", help=text)(function)
 
 
@@ -70,21 +72,24 @@ def node_of(name: str) -> str:
     for node in (call("settings")["settings"] or {"nodes": []})["nodes"]:
         if name in (node["name"], node["node_id"]):
             return str(node["node_id"])
-    raise RequestRefused(_("No gateway is called %(name)s.", name=name), _("Look at `flask cluster status`."))
+    raise RequestRefused(f"No gateway is called {name}.", "`flask cluster status` shows the names.")
 
 
 @partial(command, group=database)
-@click.option("--after", type=click.IntRange(min=0), default=0, help="Begin after this row.")
-@click.option("--table", default="", help="Only rows of this table.")
+@click.option("--after", type=click.IntRange(min=0), default=0, help="Start after the change with this id.")
+@click.option("--table", default="", help="Only changes to this table.")
 @click.option("--state", type=click.Choice(["kept", "reapplied", "discarded", "all"]), default="kept")
-@click.option("--row", type=click.IntRange(min=1), help="Show one row with its values.")
-@click.option("--rejoin", default="", metavar="BATCH", help="Only what was kept at one rejoin.")
-@click.option("--export", type=click.Choice(["csv", "json"]), help="Print all rows in this form.")
+@click.option("--row", type=click.IntRange(min=1), help="Show the change with this id, with its values.")
+@click.option("--resync", "--rejoin", "rejoin", default="", metavar="BATCH", help="Only the changes of one resync.")
+@click.option("--export", type=click.Choice(["csv", "json"]), help="Print all changes in this format.")
 @on_gateway
 def quarantine(
     after: int, table: str, state: str, row: int | None, rejoin: str, export: str | None, name: str, as_json: bool
 ) -> None:
-    """List what this gateway wrote and the other one never had."""
+    """List the changes in quarantine.
+
+    These are writes that never reached the other gateway.
+    """
     node = node_of(name)
     if row is not None:
         found = call("quarantine_row", row_id=row, node=node)
@@ -101,25 +106,18 @@ def quarantine(
         say(f"{entry['id']}: {entry['text']}")
     say(quarantine_words.count(found["waiting"]))
     for entry in found["batches"]:
-        say(
-            _(
-                "Kept at %(at)s: %(n)s, --rejoin %(batch)s",
-                at=quarantine_words.moment(entry["kept_at"]),
-                n=entry["rows"],
-                batch=entry["batch"],
-            )
-        )
+        say(f"Quarantined on {format_time(entry['kept_at'], 'seconds')}: {entry['rows']}, --resync {entry['batch']}")
     if found["after"] is not None:
-        say(_("There are more: --after %(id)s", id=found["after"]))
+        say(f"There are more: --after {found['after']}")
     for entry in (call("status")["data"] or {}).get("quarantine", ()):
         if entry["waiting"] and entry["node"] != found["node"]:
-            say(_("%(n)s on %(name)s: --on %(name)s", n=entry["waiting"], name=entry["name"]))
+            say(f"{entry['waiting']} on {entry['name']}: --on {entry['name']}")
     return None
 
 
 def _print_row(row: Json) -> None:
     say(f"{row['id']}: {row['text']} ({quarantine_words.state(row['state'])})")
-    print_lines(quarantine_words.lines(row), _("before"), _("after"))
+    print_lines(quarantine_words.lines(row), "before", "after")
 
 
 def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *, err: bool = False) -> None:
@@ -128,9 +126,9 @@ def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *
         say(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
 
 
-@cluster.command("watch", cls=Command)
-@click.option("--after", type=click.IntRange(min=0), help="Begin behind this event. Default: with new ones.")
-@click.option("--once", is_flag=True, help="Print where to go on, and end.")
+@cluster.command("watch", cls=Command, short_help="Print events as they happen.")
+@click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
+@click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
     def show(_sender: object, **event: object) -> None:
@@ -151,10 +149,10 @@ def watch(after: int | None, once: bool) -> None:
 def _many(function: Function) -> Function:
     """Add the options that choose many rows."""
     for option in (
-        click.option("--yes", is_flag=True, help="Do not ask."),
-        click.option("--rejoin", default="", metavar="BATCH", help="All that was kept at one rejoin."),
-        click.option("--table", default="", help="All of this table."),
-        click.option("--all", "everything", is_flag=True, help="All there are."),
+        click.option("--yes", is_flag=True, help="Do not ask for confirmation."),
+        click.option("--resync", "--rejoin", "rejoin", default="", metavar="BATCH", help="All changes of one resync."),
+        click.option("--table", default="", help="All changes to this table."),
+        click.option("--all", "everything", is_flag=True, help="All changes."),
     ):
         function = option(function)
     return function
@@ -162,24 +160,27 @@ def _many(function: Function) -> Function:
 
 @partial(command, group=database)
 @click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
-@click.option("--overwrite", is_flag=True, help="Also where the row has been changed meanwhile; of one row only.")
+@click.option("--overwrite", is_flag=True, help="Overwrite a row that has changed since. For a single change only.")
 @_many
 @on_gateway
 def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, as_json: bool, **many: Any) -> None:
-    """Make changes of the quarantine on the active gateway. Ends with 1 if some do not fit."""
+    """Apply quarantined changes again.
+
+    They are applied on the active gateway. Exits with 1 if there are conflicts.
+    """
     if len(row_ids) != 1:
         if overwrite:
-            raise RequestRefused(_("Only one row at a time is overwritten."), _("Name one row."))
+            raise RequestRefused("--overwrite works on one change at a time.", "Pass exactly one id.")
         return _run_bulk("reapply", row_ids, name, as_json, **many)
     try:
         found = call("reapply", row_id=row_ids[0], overwrite=overwrite, node=node_of(name))
     except DataConflict as error:
         if not as_json:
-            print_lines(quarantine_words.conflict(error), _("quarantined"), _("present"), err=True)
+            print_lines(quarantine_words.conflict(error), "quarantined", "current", err=True)
         raise
     if as_json:
         return print_json(found)
-    say(_("It is made."))
+    say(quarantine_words.applied(found))
     return None
 
 
@@ -188,13 +189,16 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, as_json: bool,
 @_many
 @on_gateway
 def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
-    """Take changes of the quarantine off the list; they stay in the table, marked."""
+    """Discard quarantined changes.
+
+    They are only marked as discarded, and can be restored.
+    """
     if not row_ids:
         return _run_bulk("discard", row_ids, name, as_json, **many)
     found = call("discard", ids=list(row_ids), node=node_of(name))
     if as_json:
         return print_json(found)
-    say(ngettext("1 row is discarded.", "%(n)s rows are discarded.", found["discarded"]))
+    say(quarantine_words.done("discard", found["discarded"]))
     return None
 
 
@@ -203,7 +207,7 @@ def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> 
 @_many
 @on_gateway
 def restore(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
-    """Put discarded changes back on the list of what waits."""
+    """Restore discarded changes to quarantine."""
     _run_bulk("restore", row_ids, name, as_json, **many)
 
 
@@ -215,16 +219,17 @@ def _run_bulk(
     if row_ids:
         found = call("sweep", action=action, ids=list(row_ids), node=node)
     elif everything or table or rejoin:
-        deed = quarantine_words.deeds()[action]
-        listed = call("quarantine", **Filter(node, deed.state, table, rejoin, limit=1).page_arguments())
+        wording = quarantine_words.actions()[action]
+        listed = call("quarantine", **Filter(node, wording.state, table, rejoin, limit=1).page_arguments())
         if not listed["total"]:
-            raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
+            raise RequestRefused("There is no such change in quarantine.",
+                                 "`flask cluster database quarantine` lists the changes.")
         if not yes:
-            say(deed.effect, err=True)
-            click.confirm(deed.question % {"what": quarantine_words.changes(listed["total"])}, abort=True, err=True)
+            say(wording.effect, err=True)
+            click.confirm(quarantine_words.question(action, listed["total"]), abort=True, err=True)
         found = call("sweep", action=action, upto=listed["newest"], node=node, table=table, batch=rejoin)
     else:
-        raise RequestRefused(_("No row was chosen."), _("Name rows, or say --table, --rejoin or --all."))
+        raise RequestRefused("No change was selected.", "Pass ids, or use --table, --resync or --all.")
     while found["under_way"]:
         if not as_json:
             say(quarantine_words.sweep(found).text, err=True)
@@ -242,30 +247,34 @@ def _print_outcome(found: Json, as_json: bool) -> None:
     for reason in found["reasons"]:
         say(f"  {quarantine_words.reason(reason['kind'])}: {reason['rows']:,}; {reason['id']}: {reason['example']}")
     if found["error"]:
-        say(_("Then it failed: %(why)s", why=f"{found['error']} {found['remedy']}".rstrip()), err=True)
+        say(f"The action then failed: {found['error']} {found['remedy']}".rstrip(), err=True)
     return None
 
 
 @partial(command, group=database)
-@click.option("--delete", "delete", default="", metavar="NAME", help="Delete this set; it is gone then.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--delete", "delete", default="", metavar="NAME", help="Delete this archive permanently.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @on_gateway
 def aside(delete: str, yes: bool, name: str, as_json: bool) -> None:
-    """List what was put aside before this gateway became a copy of the other one, or delete a part of it."""
+    """List or delete archived data.
+
+    A gateway archives its own data before the initial copy replaces it.
+    """
     node = node_of(name)
     found = call("aside", node=node)
     if delete:
         kept = next((archive for archive in found["sets"] if archive["name"] == delete), None)
         if kept is None:
-            raise RequestRefused(_("There is nothing put aside by that name."), _("Look at the list again."))
+            raise RequestRefused("There is no archived data with that name.",
+                                 "`flask cluster database aside` lists the archives.")
         if not yes:
-            click.confirm(_("Delete %(what)s for good?", what=quarantine_words.amount(kept)), abort=True, err=True)
+            click.confirm(f"Delete {quarantine_words.amount(kept)} permanently?", abort=True, err=True)
         gone = call("aside_delete", name=delete, node=node)
-        return print_json(gone) if as_json else say(_("It is deleted: %(what)s.", what=quarantine_words.amount(gone)))
+        return print_json(gone) if as_json else say(f"Deleted: {quarantine_words.amount(gone)}.")
     if as_json:
         return print_json(found)
     if not found["sets"]:
-        say(_("Nothing is put aside."))
+        say("There is no archived data.")
     for kept in found["sets"]:
         say(f"{kept['name']}: {quarantine_words.title(kept)}: {quarantine_words.amount(kept)}")
         for table in kept["listed"]:

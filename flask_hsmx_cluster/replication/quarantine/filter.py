@@ -9,6 +9,10 @@ from typing import Any
 STATES = ("kept", "reapplied", "discarded", "")
 #: The fields of a quarantined row that hold column values.
 VALUES = ("key", "new_row", "old_row")
+#: The ``note`` of a row is stored and compared, so these texts never change. The peer changed the row too:
+CHANGED_ON_BOTH = "changed on the other gateway, too"
+#: The row was found by comparison, because the slot was lost:
+FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
 
 
 @dataclass(frozen=True)

@@ -25,6 +25,8 @@ from ..catalog import Wanted, describe
 from ..connections import Connection, failures
 from ..row_sql import identifiers, listed, text
 from ..scope import Scope
+from . import label
+from .filter import CHANGED_ON_BOTH
 from .store import QuarantinedRow, Values, row
 
 #: Characters of base rows that are held in memory for one change.
@@ -34,15 +36,6 @@ _FETCH = 10
 
 Kind = Literal["changed", "exists", "gone", "unique", "reference", "rule", "schema"]
 
-_TEXTS: dict[str, tuple[str, str]] = {
-    "changed": ("{row} was changed on the active gateway, too.", "Compare both and decide which one is to stay."),
-    "exists": ("{row} exists on the active gateway with other values.", "Compare both and decide which is to stay."),
-    "gone": ("{row} does not exist on the active gateway any more.", "Discard this change, or enter the row again."),
-    "unique": ("{row} has a value that another row has on the active gateway.", "Change or remove that row first."),
-    "reference": ("{row} and another row refer to each other: {detail}", "Re-apply or remove the other row first."),
-    "rule": ("{row} breaks a rule of the table: {detail}", "Enter the row again with allowed values."),
-    "schema": ("{row} does not fit the table any more: {detail}", "Export the row and enter it again."),
-}
 _EARLIER = b"""
 SELECT operation, new_row, old_row, note FROM (
     SELECT * FROM hsmx_cluster.quarantine WHERE key = %(key)s AND id <= %(id)s
@@ -55,23 +48,35 @@ WHERE batch = %(batch)s AND schema_name = %(schema)s AND table_name = %(table)s
 ORDER BY id
 """
 
-#: ``note`` of rows that the peer also changed before the rejoin. Their base is unknown.
-CHANGED_ON_BOTH = "changed on the other gateway, too"
-
 
 class ReapplyConflict(DataConflict):
-    """A quarantined change does not fit the active gateway's data any more; nothing was changed."""
+    """A quarantined change conflicts with the active gateway's data; nothing was changed."""
 
     def __init__(
         self, kind: Kind, kept: QuarantinedRow, *, present: Values | None = None, base: Values | None = None,
         detail: str = "",
     ) -> None:
-        name = f"{kept.table_name} {', '.join(str(value)[:80] for value in (kept.key or {}).values())}"
-        message, remedy = _TEXTS[kind]
-        super().__init__(
-            message.format(row=name, detail=detail), remedy, kind=kind, wanted=kept.new_row, present=present, base=base,
-            seen="" if present is None else _digest(present),
-        )  # fmt: skip
+        message, remedy = _explain(kind, label.name_of(vars(kept)), detail)
+        super().__init__(message, remedy, kind=kind, wanted=kept.new_row, present=present, base=base,
+                         seen="" if present is None else _digest(present))
+
+
+def _explain(kind: Kind, name: str, detail: str) -> tuple[str, str]:
+    """Return a conflict's message and remedy."""
+    compare, export = Sentence("Compare both versions and choose one."), Sentence("Export the row and enter it again.")
+    return {
+        "changed": (Sentence("%(name)s was also changed on the active gateway.", name=name), compare),
+        "exists": (Sentence("%(name)s exists on the active gateway with other values.", name=name), compare),
+        "gone": (Sentence("%(name)s no longer exists on the active gateway.", name=name),
+                 Sentence("Discard this change, or enter the row again.")),
+        "unique": (Sentence("%(name)s has a unique value that another row uses on the active gateway.", name=name),
+                   Sentence("Change or delete that row first.")),
+        "reference": (Sentence("%(name)s violates a reference between rows: %(detail)s", name=name, detail=detail),
+                      Sentence("Apply or delete the other row first.")),
+        "rule": (Sentence("%(name)s violates a constraint of the table: %(detail)s", name=name, detail=detail),
+                 Sentence("Enter the row again with valid values.")),
+        "schema": (Sentence("%(name)s no longer fits the table: %(detail)s", name=name, detail=detail), export),
+    }[kind]  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -88,15 +93,17 @@ def request(source: Connection, row_id: int) -> Request:
     :param source: the database that holds it. Many MB may be read.
     :raises RequestRefused: there is no such row, it is not waiting any more, or it is a TRUNCATE.
     """
-    with failures("The quarantine cannot be read"):
+    with failures(Sentence("The quarantine cannot be read")):
         kept = row(source, row_id)
         if kept is None:
-            raise RequestRefused(Sentence("There is no row %(row_id)s in quarantine.", row_id=row_id))
-        if kept.state != "kept":
-            raise RequestRefused(Sentence("Row %(row_id)s has been %(state)s already.",
-                                          row_id=row_id, state=kept.state))
+            raise RequestRefused(Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id))
+        if kept.state == "reapplied":
+            raise RequestRefused(Sentence("This change has already been applied again."))
+        if kept.state == "discarded":
+            raise RequestRefused(Sentence("This change has been discarded."), Sentence("Restore it first."))
         if kept.operation == "truncate" or not kept.key:
-            raise RequestRefused("That all rows of a table were removed is not repeated.", "Remove the rows there.")
+            raise RequestRefused(Sentence("Emptying a whole table cannot be applied again."),
+                                 Sentence("Delete the rows on the active gateway."))
         return Request(kept, () if kept.operation == "insert" else tuple(_bases(source, kept, BASES_SIZE)))
 
 
@@ -107,24 +114,24 @@ def make(
 
     :param active: the active gateway's database, in autocommit mode, with the right to write shared tables.
     :param active_id: its node id.
-    :param overwrite: also where the active gateway's row is not the one that the change was based on.
+    :param overwrite: even if the active gateway's row is not the one that the change was based on.
     :param seen: overwrite no other row than that of the conflict with this :attr:`.errors.DataConflict.seen`.
     :raises RequestRefused: the table is not shared.
-    :raises ReapplyConflict: it does not fit any more.
+    :raises ReapplyConflict: it conflicts with the current data.
     :raises DatabaseFailure: the database refuses, for example because that gateway is not the active one.
     """
     kept = wanted.kept
     declared = scope.find(kept.schema_name, kept.table_name)
     if declared is None or declared.kind == "local":
         raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=kept.table_name),
-                             "Export the row and enter it again.")
+                             Sentence("Export the row and enter it again."))
     if kept.source_node == active_id:
         swap: Callable[[Values], Values] = dict
     else:
         swap = declared.as_peer_sees
     kept = replace(kept, new_row=kept.new_row and swap(kept.new_row), old_row=kept.old_row and swap(kept.old_row))
-    with failures("The change cannot be made again"):
-        change = _Change(active, kept, list(map(swap, wanted.bases)), overwrite, seen)
+    with failures(Sentence("The change cannot be applied again")):
+        change = _Change(active, kept, list(map(swap, wanted.bases)), overwrite, seen, declared.label)
         with change.constraints(), active.transaction():
             change.make()
 
@@ -175,21 +182,23 @@ class _Present:
 
 
 class _Change:
-    """One change that is about to be made."""
+    """One change that is being reapplied."""
 
     def __init__(
-        self, active: Connection, kept: QuarantinedRow, bases: list[Values], overwrite: bool, seen: str
+        self, active: Connection, kept: QuarantinedRow, bases: list[Values], overwrite: bool, seen: str,
+        declared: tuple[str, ...],
     ) -> None:
         self._active = active
-        self._kept = kept
         self._bases = bases
         self._overwrite = overwrite
         self._seen = seen
         table = describe(active, [Wanted(kept.schema_name, kept.table_name)]).get((kept.schema_name, kept.table_name))
+        name = label.choose(declared, table, kept.key, [*bases, kept.old_row, kept.new_row])
+        self._kept = replace(kept, label=name)
         if table is None:
-            raise self._conflict("schema", detail="the table is gone")
+            raise self._conflict("schema", detail=Sentence("the table no longer exists"))
         if missing := sorted({*(kept.key or {}), *(kept.new_row or {})} - set(table.columns)):
-            raise self._conflict("schema", detail=f"no {', '.join(missing)}")
+            raise self._conflict("schema", detail=Sentence("missing columns: %(columns)s", columns=", ".join(missing)))
         self._table = table
 
     def make(self) -> None:

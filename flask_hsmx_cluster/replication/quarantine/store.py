@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, tzinfo
 from typing import Any, Final, Literal
 from uuid import UUID, uuid4
@@ -18,7 +18,8 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ...sentence import Sentence
-from ..catalog import Name, SharedTable, shared_tables
+from ..catalog import Name, SharedTable, Wanted, shared_tables
+from ..catalog import describe as describe_tables
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
 from ..pgoutput import (
@@ -40,7 +41,9 @@ from ..pgoutput import (
     lsn_to_int,
 )
 from ..row_sql import Key
-from .filter import VALUES, Filter
+from ..scope import Scope
+from . import label
+from .filter import FOUND_BY_COMPARISON, VALUES, Filter
 
 Operation = Literal["insert", "update", "delete", "truncate"]
 State = Literal["kept", "reapplied", "discarded"]
@@ -79,9 +82,9 @@ key, new_row, old_row, state, note"
 #: Truncates values in the database, so that rows of 1 MB aren't transferred only to be cut.
 _CUT = """CASE WHEN {0} IS NOT NULL THEN coalesce((
     SELECT jsonb_object_agg(name, left(value, {1:d})) FROM jsonb_each_text({0}) AS e (name, value)), '{{}}') END"""
-
-#: ``note`` of rows that were found by comparison because the slot was lost.
-FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
+#: The last change that has a row's values. Those of a deletion may be unknown.
+_LAST_VALUES = f"""SELECT {_CUT.format("new_row", label.LONGEST + 1)} FROM hsmx_cluster.quarantine
+WHERE key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL ORDER BY id DESC LIMIT 1"""
 
 
 @dataclass(frozen=True)
@@ -126,6 +129,7 @@ class QuarantinedRow:
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
     :param old_row: the row before the change, if known.
+    :param label: what people know the row by; see :class:`Labels`.
     """
 
     id: int
@@ -143,6 +147,7 @@ class QuarantinedRow:
     old_row: Values | None
     state: State
     note: str
+    label: str = ""
 
     def as_dict(self) -> dict[str, object]:
         """Return the form for JSON."""
@@ -227,7 +232,7 @@ def keep(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
     :raises MalformedMessage: the slot's content cannot be read, or the fork position is inside a transaction.
     """
     batch = uuid4()
-    with failures("The quarantine cannot be written"), ExitStack() as stack:
+    with failures(Sentence("The quarantine cannot be written")), ExitStack() as stack:
         own.execute("SET synchronous_commit = local")
         # Without an upper bound, a slot is read up to the flush position. If that is inside a record, PostgreSQL
         # waits for the rest, which may take many seconds on an idle server.
@@ -278,15 +283,15 @@ class _Writer:
                 wanted = False
             elif isinstance(message, Commit):
                 if begin is None or (begin.final_lsn >= fork) != (message.end_lsn > fork):
-                    raise MalformedMessage(Sentence("%(fork)s lies within a transaction", fork=int_to_lsn(fork)))
+                    raise MalformedMessage(Sentence("%(fork)s is inside a transaction", fork=int_to_lsn(fork)))
                 self._end(begin, message, first)
                 begin = None
             elif isinstance(message, Change) and wanted:
                 if begin is None:
-                    raise MalformedMessage("a change outside of a transaction")
+                    raise MalformedMessage(Sentence("a change outside a transaction"))
                 self._change(message, begin)
         if begin is not None:
-            raise MalformedMessage("a transaction without end")
+            raise MalformedMessage(Sentence("an unterminated transaction"))
         self._write()
 
     def _change(self, change: Change, begin: Begin) -> None:
@@ -424,27 +429,42 @@ def _where(only: Filter) -> tuple[str, list[object]]:
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 
+class Labels:
+    """Adds labels to quarantined rows. Each table is looked up once."""
+
+    def __init__(self, own: Connection, scope: Scope) -> None:
+        self._own, self._scope = own, scope
+        self._tables: dict[Name, SharedTable | None] = {}
+
+    def add(self, kept: QuarantinedRow) -> QuarantinedRow:
+        name = kept.schema_name, kept.table_name
+        if name not in self._tables:
+            self._tables[name] = describe_tables(self._own, [Wanted(*name)]).get(name)
+        declared, versions = self._scope.find(*name), [kept.old_row, kept.new_row]
+        if kept.key and not any(versions):
+            versions = [fetch_one(self._own, _LAST_VALUES, Jsonb(kept.key), *name)]
+        columns = declared.label if declared else ()
+        return replace(kept, label=label.choose(columns, self._tables[name], kept.key, versions))
+
+
 def describe(kept: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
-    """Return one row in words: ``voucher 8841 created 11:02:13 on gw-a``.
+    """Return one change in English, for REST and exports: ``voucher K7QM-2B created 11:02:13 UTC on gw-a``.
 
     :param names: gateway names by node id.
     :param zone: time zone of the reader; the machine's if None.
     """
-    moment = kept.committed_at.astimezone(zone)
     node = (names or {}).get(kept.source_node, kept.source_node[:12])
-    when = f"{moment:%H:%M:%S} on {node}"
+    name, when = label.name_of(vars(kept)), f"{kept.committed_at.astimezone(zone):%H:%M:%S %Z} on {node}"
     if kept.operation == "truncate":
-        return f"{kept.table_name}: all rows removed {when}"
-    key = ", ".join("none" if value is None else value[:80] for value in (kept.key or {}).values())
+        return f"{name}: all rows deleted {when}"
     if kept.note == FOUND_BY_COMPARISON:
-        verb = "exists only on" if kept.operation == "insert" else "is different on"
-        return f"{kept.table_name} {key} {verb} {node}"
+        return f"{name} exists only on {node}" if kept.operation == "insert" else f"{name} is different on {node}"
     verb = {"insert": "created", "update": "changed", "delete": "deleted"}[kept.operation]
-    return f"{kept.table_name} {key} {verb} {when}"
+    return f"{name} {verb} {when}"
 
 
 def mark(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of those rows that are in state ``before``, and return their number."""
     query = "UPDATE hsmx_cluster.quarantine SET state = %s WHERE id = ANY(%s) AND state = %s"
-    with failures("The quarantine cannot be written"):
+    with failures(Sentence("The quarantine cannot be written")):
         return own.execute(query, (after, list(row_ids), before)).rowcount

@@ -8,17 +8,17 @@ import json
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from datetime import datetime
 from functools import partial
 from typing import Any
 
 from ...errors import ClusterError, DataConflict, Values
 from ...text import status as words
 from ...text.status import size
+from ...translate import format_time, ngettext, number
 from ...translate import gettext as _
-from ...translate import ngettext
+from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, VALUES, Filter
 from .filter import STATES as STATES  # for the templates
-from .filter import VALUES, Filter
+from .label import name_of
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (
@@ -48,34 +48,48 @@ class RowWords:
 
 def state(name: str) -> str:
     return {
-        "kept": _("waiting"), "reapplied": _("made again"), "discarded": _("discarded"), "": _("all"),
+        "kept": _("waiting"), "reapplied": _("applied again"), "discarded": _("discarded"), "": _("all"),
     }.get(name, name)
 
 
-def operation(name: str) -> str:
+def change(row: dict[str, Any]) -> str:
+    """Return a quarantined change in words: ``voucher K7QM-2B created``."""
+    name = words.visible(name_of(row))
+    if row["note"] == FOUND_BY_COMPARISON:
+        if row["operation"] == "insert":
+            return _("%(name)s existed on one gateway only", name=name)
+        return _("%(name)s differed between the gateways", name=name)
     return {
-        "insert": _("created"), "update": _("changed"), "delete": _("deleted"), "truncate": _("all rows removed"),
-    }.get(name, name)
+        "insert": _("%(name)s created", name=name), "update": _("%(name)s changed", name=name),
+        "delete": _("%(name)s deleted", name=name), "truncate": _("%(name)s: all rows deleted", name=name),
+    }.get(row["operation"], name)  # fmt: skip
 
 
-def count(number: int) -> str:
+def note(stored: str) -> str:
+    """Return the text for a row's ``note``."""
+    return {
+        CHANGED_ON_BOTH: _("Also changed on the other gateway"),
+        FOUND_BY_COMPARISON: _("Found by comparing all rows. How and when this row changed is unknown."),
+    }.get(stored, words.visible(stored))
+
+
+def applied(reply: dict[str, Any]) -> str:
+    """Confirm that one change was reapplied. Version 0.1 does not name the row."""
+    if isinstance(name := reply.get("name"), str):
+        return _("The change to %(name)s was applied again.", name=words.visible(name[:300]))
+    return done("reapply", 1)
+
+
+def count(waiting: int) -> str:
     """Return how many changes wait."""
-    if not number:
-        return _("Nothing waits in quarantine.")
-    return ngettext("1 change waits.", "%(n)s changes wait.", number)
+    if not waiting:
+        return _("The quarantine is empty.")
+    return ngettext("%(n)s change is in quarantine.", "%(n)s changes are in quarantine.", waiting)
 
 
-def changes(number: int) -> str:
+def changes(total: int) -> str:
     """Return a number of changes."""
-    return ngettext("1 change", "%(n)s changes", number)
-
-
-def moment(at: str) -> str:
-    """Return a moment of the wall clock in this machine's time zone: ``2030-05-06 11:02:13``."""
-    try:
-        return f"{datetime.fromisoformat(at).astimezone():%Y-%m-%d %H:%M:%S}"
-    except (ValueError, TypeError):
-        return str(at)[:19]
+    return ngettext("%(n)s change", "%(n)s changes", total)
 
 
 def lines(row: dict[str, Any]) -> list[RowWords]:
@@ -129,10 +143,10 @@ def progress(state: dict[str, Any]) -> Comparison:
     """Describe a running comparison."""
     step = state["progress"]
     if step is None:
-        return Comparison(_("It begins."), 0, 0)
-    text = _("Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows of all tables.",
-             n=step["tables_done"] + 1, tables=step["tables"], table=step["table"],
-             done=f"{step['all_rows']:,}", total=f"{step['all_expected']:,}")
+        return Comparison(_("Starting."), 0, 0)
+    text = _("Table %(n)s of %(tables)s, %(table)s: %(done)s of %(total)s rows in total.", n=step["tables_done"] + 1,
+             tables=step["tables"], table=step["table"], done=number(step["all_rows"]),
+             total=number(step["all_expected"]))
     if step.get("left_s") is not None:
         text += " " + _("About %(time)s left.", time=words.duration(step["left_s"]))
     return Comparison(text, step["all_rows"], step["all_expected"])
@@ -143,13 +157,13 @@ def outcome(table: dict[str, Any]) -> str:
     if table["equal"]:
         return _("equal")
     found = []
-    if number := table.get("differing_rows", len(table["differing"])):
-        found.append(ngettext("1 row differs", "%(n)s rows differ", number))
+    if differing := table.get("differing_rows", len(table["differing"])):
+        found.append(ngettext("%(n)s row differs", "%(n)s rows differ", differing))
     if table["incomplete"]:
-        found.append(_("and more: it was left at that"))
+        found.append(_("the rest was not compared"))
     if table["unsettled"]:
-        found.append(ngettext(
-            "1 row was written all the time", "%(n)s rows were written all the time", table["unsettled"]))
+        found.append(ngettext("%(n)s row changed too often to be compared",
+                              "%(n)s rows changed too often to be compared", table["unsettled"]))
     return ", ".join(found)
 
 
@@ -165,51 +179,60 @@ def own(table: dict[str, Any]) -> bool:
 class ActionWords:
     """The wording of a bulk action.
 
-    :param state: of the rows that it is done to.
+    :param state: of the rows that it applies to.
+    :param button: selects all rows of a list; ``confirm``: starts the action.
     """
 
     state: str
     button: str
-    question: str
+    confirm: str
     effect: str
     danger: bool
 
 
-def deeds() -> dict[str, ActionWords]:
+def actions() -> dict[str, ActionWords]:
     """Return the wording of each bulk action."""
     return {
-        "reapply": ActionWords(
-            "kept", _("Make all of these again …"), _("Make %(what)s again?"),
-            _("Each is made on the active gateway, in the order in which they were made, and only if nobody has "
-              "changed that row there meanwhile. What does not fit is left, and listed with the reason: nothing is "
-              "overwritten."), danger=False),
+        "reapply": ActionWords("kept", _("Apply all again …"), _("Apply again"),
+                               _("The changes are applied on the active gateway in their original order. If a row has "
+                                 "changed there since, it is not overwritten: the change stays in quarantine and is "
+                                 "listed with the reason."),
+                               danger=False),
         "discard": ActionWords(
-            "kept", _("Discard all of these …"), _("Discard %(what)s?"),
-            _("They are then not made again. They are still listed, as discarded, and still exported; they can be "
-              "taken back."), danger=True),
+            "kept", _("Discard all …"), _("Discard"),
+            _("Discarded changes are not applied. You can still list, export and restore them."), danger=True),
         "restore": ActionWords(
-            "discarded", _("Take all of these back …"), _("Take %(what)s back?"),
-            _("They wait again, as if they had never been discarded."), danger=False),
+            "discarded", _("Restore all …"), _("Restore"), _("Restored changes return to quarantine."), danger=False),
     }  # fmt: skip
 
 
-def choice(table: str, batch_at: str) -> str:
-    """Describe the filter of a bulk action; empty if it matches all rows.
+def question(action: str, total: int) -> str:
+    """Ask to confirm a bulk action."""
+    return {
+        "reapply": ngettext("Apply %(n)s change again?", "Apply %(n)s changes again?", total),
+        "discard": ngettext("Discard %(n)s change?", "Discard %(n)s changes?", total),
+        "restore": ngettext("Restore %(n)s change?", "Restore %(n)s changes?", total),
+    }[action]
 
-    :param batch_at: when those of one rejoin were kept.
-    """
-    found = [_("of the table %(table)s", table=table)] if table else []
-    if batch_at:
-        found.append(_("of the rejoin at %(at)s", at=moment(batch_at)))
-    return ", ".join(found)
+
+def done(action: str, total: int) -> str:
+    """Report how many changes an action has processed."""
+    return {
+        "reapply": ngettext("%(n)s change was applied again.", "%(n)s changes were applied again.", total),
+        "discard": ngettext("%(n)s change was discarded.", "%(n)s changes were discarded.", total),
+        "restore": ngettext("%(n)s change was restored.", "%(n)s changes were restored.", total),
+    }[action]
 
 
 def sweep(state: dict[str, Any]) -> Comparison:
     """Describe a running bulk job."""
     seen = state["done"] + state["unfit"]
-    text = {"reapply": _("Changes are being made again"), "discard": _("Changes are being discarded"),
-            "restore": _("Changes are being taken back")}[state["action"]]
-    text = _("%(what)s: %(done)s of %(total)s.", what=text, done=f"{seen:,}", total=f"{state['total']:,}")
+    values = {"done": number(seen), "total": number(state["total"])}
+    text = {
+        "reapply": _("Applying changes again: %(done)s of %(total)s.", **values),
+        "discard": _("Discarding changes: %(done)s of %(total)s.", **values),
+        "restore": _("Restoring changes: %(done)s of %(total)s.", **values),
+    }[state["action"]]
     if state["left_s"] is not None:
         text += " " + _("About %(time)s left.", time=words.duration(state["left_s"]))
     return Comparison(text, seen, state["total"])
@@ -217,27 +240,27 @@ def sweep(state: dict[str, Any]) -> Comparison:
 
 def swept(state: dict[str, Any]) -> str:
     """Describe the outcome of a bulk job."""
-    text = {"reapply": _("%(what)s made again."), "discard": _("%(what)s discarded."),
-            "restore": _("%(what)s taken back.")}[state["action"]] % {"what": changes(state["done"])}
+    text = done(state["action"], state["done"])
     if state["unfit"]:
-        text += " " + _("%(what)s did not fit: they still wait.", what=changes(state["unfit"]))
+        text += " " + ngettext("%(n)s change has a conflict and stays in quarantine.",
+                               "%(n)s changes have conflicts and stay in quarantine.", state["unfit"])
     if state["stopped"]:
-        text += " " + _("It was stopped.")
+        text += " " + _("The action was stopped.")
     return text
 
 
 def reason(kind: str) -> str:
-    """Return why changes do not fit."""
+    """Return why changes could not be reapplied."""
     return {
-        "changed": _("The row was changed on the active gateway, too"),
+        "changed": _("The row was also changed on the active gateway"),
         "exists": _("The row exists on the active gateway with other values"),
-        "gone": _("The row does not exist on the active gateway any more"),
-        "unique": _("Another row has the same value where each must have its own"),
-        "reference": _("Another row that it refers to is missing, or one refers to it"),
-        "rule": _("A rule of the table forbids it"),
-        "schema": _("The table has other columns now"),
-        "database": _("The database refused it"),
-        "refused": _("It is of a kind that is not made again"),
+        "gone": _("The row no longer exists on the active gateway"),
+        "unique": _("Another row has the same unique value"),
+        "reference": _("A referenced row is missing, or another row refers to this one"),
+        "rule": _("The change violates a constraint of the table"),
+        "schema": _("The table's columns have changed"),
+        "database": _("The database rejected the change"),
+        "refused": _("This kind of change cannot be applied again"),
     }.get(kind, kind)
 
 
@@ -336,14 +359,14 @@ def _text(value: object) -> str:
 
 def title(kept: dict[str, Any]) -> str:
     if kept["kept_at"]:
-        return _("Kept since %(at)s", at=moment(kept["kept_at"]))
-    return _("Kept since a moment that is not known")
+        return _("Archived on %(at)s", at=format_time(kept["kept_at"]))
+    return _("Date unknown")
 
 
 def amount(kept: dict[str, Any]) -> str:
     """Return the size of an archive: ``2 tables, about 52 rows, 32 kB``."""
-    tables = ngettext("1 table", "%(n)s tables", kept["tables"])
-    return ", ".join((tables, ngettext("about 1 row", "about %(n)s rows", kept["rows"]), size(kept["bytes"])))
+    tables = ngettext("%(n)s table", "%(n)s tables", kept["tables"])
+    return ", ".join((tables, ngettext("about %(n)s row", "about %(n)s rows", kept["rows"]), size(kept["bytes"])))
 
 
 def look_command(database: str, name: str, copy: str) -> str:

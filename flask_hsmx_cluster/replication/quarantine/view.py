@@ -14,6 +14,7 @@ from ...sentence import Sentence
 from ..config import ReplicatorConfig
 from ..connections import Connection, DatabaseFailure, failures, fetch_one
 from ..names import SCHEMA
+from ..scope import Scope
 from . import archived_copies, reapply, store
 from .filter import VALUES, Filter
 from .store import QuarantinedRow, State
@@ -43,18 +44,19 @@ MAKE_S: Final = 1.0
 PIECE: Final = 80_000
 
 
-def page(own: Connection, only: Filter, names: Mapping[str, str]) -> dict[str, Any]:
+def page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
     """Return a page of rows, with counts by table and by rejoin.
 
     :param names: gateway names by node id.
     """
     rows: list[dict[str, Any]] = []
     size, following = 0, None
+    labels = store.Labels(own, scope)
     most = WHOLE_BYTES if only.whole else BRIEF_BYTES
     # The extra character reveals that the database has truncated a value.
     with closing(store.stream(own, replace(only, limit=only.limit + 1), longest=most + 1)) as found:
         for row in found:
-            shown = row_json(row, names, most)
+            shown = row_json(labels.add(row), names, most)
             size += len(json.dumps(shown))
             if rows and (size > PAGE_BYTES or len(rows) == only.limit):
                 following = int(rows[-1]["id"])
@@ -70,16 +72,16 @@ def page(own: Connection, only: Filter, names: Mapping[str, str]) -> dict[str, A
             "batches": batches, "newest": store.newest(own)}  # fmt: skip
 
 
-def single(own: Connection, row_id: int, names: Mapping[str, str]) -> dict[str, Any]:
+def single(own: Connection, row_id: int, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
     """Return one row with its values.
 
     :raises RequestRefused: the row doesn't exist.
     """
     found = store.row(own, row_id, WHOLE_BYTES + 1)
     if found is None or found.schema_name == SCHEMA:
-        raise RequestRefused(Sentence("There is no row %(row_id)s in quarantine.", row_id=row_id),
-                             "Look at the list again.")
-    return row_json(found, names, WHOLE_BYTES)
+        raise RequestRefused(Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id),
+                             Sentence("Reload the list."))
+    return row_json(store.Labels(own, scope).add(found), names, WHOLE_BYTES)
 
 
 def row_json(row: QuarantinedRow, names: Mapping[str, str], most: int) -> dict[str, Any]:
@@ -123,10 +125,10 @@ class QuarantineView:
     # -- quarantine -------------------------------------------------------------------------------------------
 
     def page(self, names: dict[str, str], **only: Any) -> dict[str, Any]:
-        return page(self._connection(), Filter(**only), names)
+        return page(self._connection(), Filter(**only), names, self._setup().scope)
 
     def row(self, row_id: int, names: dict[str, str]) -> dict[str, Any]:
-        return single(self._connection(), row_id, names)
+        return single(self._connection(), row_id, names, self._setup().scope)
 
     def value(self, row_id: int, which: str, column: str, offset: int) -> dict[str, Any]:
         """Return a part of one value of a row, and how many characters that has in all.
@@ -135,7 +137,7 @@ class QuarantineView:
         """
         found = store.piece(self._connection(), row_id, which, column, offset, PIECE)
         if found is None:
-            raise RequestRefused("There is no such value in quarantine.", "Look at the list again.")
+            raise RequestRefused(Sentence("There is no such value in quarantine."), Sentence("Reload the list."))
         return {"text": found[0], "length": found[1]}
 
     def count(self, **only: Any) -> dict[str, Any]:
@@ -194,12 +196,12 @@ class QuarantineView:
 
     def aside(self) -> dict[str, Any]:
         """List the archives."""
-        with failures("What was put aside cannot be looked at"):
+        with failures(Sentence("The archived data cannot be listed")):
             connection = self._connection()
             database = str(fetch_one(connection, "SELECT current_database()::text"))
             return {"sets": [archive.as_dict() for archive in archived_copies.sets(connection)], "database": database}
 
     def drop_aside(self, name: str) -> dict[str, Any]:
         """Delete an archive permanently."""
-        with failures("What was put aside cannot be deleted"):
+        with failures(Sentence("The archived data cannot be deleted")):
             return archived_copies.drop(self._connection(), name).as_dict()

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from flask import Blueprint, Response, flash, redirect, render_template, request, stream_with_context, url_for
+from flask import Blueprint, Response, redirect, render_template, request, stream_with_context, url_for
 
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ...extension import state as extension
@@ -14,7 +14,7 @@ from ...text import status as words
 from ...translate import gettext as _
 from ...web import forms
 from ...web.access import needs
-from ...web.page import FLASH, Answer, call, demand, page
+from ...web.page import Answer, call, demand, page, show_message
 from . import text as quarantine_words
 from .filter import Filter
 
@@ -90,14 +90,14 @@ def active_name(status: dict[str, Any]) -> str:
 def row_id(text: str | None) -> int:
     """Parse a row id, or refuse the request."""
     if not (text and text.isascii() and text.isdigit() and len(text) < 19 and int(text)):
-        raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
+        raise RequestRefused(_("There is no such change in quarantine."), _("Reload the list."))
     return int(text)
 
 
 def row_ids(texts: list[str]) -> list[int]:
     """Parse the ids of the ticked rows, or refuse the request."""
     if not 0 < len(texts) <= 1000:
-        raise RequestRefused(_("No row was chosen."), _("Tick the rows, then press the button again."))
+        raise RequestRefused(_("No change was selected."), _("Select the changes, then press the button again."))
     return [row_id(text) for text in texts]
 
 
@@ -142,12 +142,13 @@ def reapply() -> Answer:
     node, row = form.node.data or "", row_id(form.row_id.data)
     sure = form.overwrite.data == "1"
     if sure and not form.sure.data:
-        form.sure.errors = [_("Tick this to put the quarantined value in the place of the present one.")]
+        form.sure.errors = [_("Tick this box to overwrite the current row.")]
     try:
-        call("reapply", row_id=row, node=node, overwrite=sure and bool(form.sure.data), seen=form.seen.data or "")
+        reply = call("reapply", row_id=row, node=node, overwrite=sure and bool(form.sure.data),
+                     seen=form.seen.data or "")
     except DataConflict as found:
         return _conflict_page(found, form, row, node)
-    flash(_("It is made: row %(n)s of the quarantine is in force again.", n=row), FLASH)
+    show_message(quarantine_words.applied(reply))
     return redirect(url_for(".quarantine", node=node), 303)
 
 
@@ -174,7 +175,7 @@ def exported(form: str) -> Response:
     :raises RequestRefused: there is no such format.
     """
     if form not in _TYPES:
-        raise RequestRefused(_("Rows are exported as csv or as json."))
+        raise RequestRefused(_("The export format must be csv or json."))
     lines = quarantine_words.export(call, _clipped_filter(request.args, limit=EXPORT_ROWS), form)
     response = Response(stream_with_context(lines), content_type=_TYPES[form])
     response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{form}"'
@@ -243,7 +244,7 @@ def aside_delete() -> Answer:
         return _delete_page(form, node, name)
     demand(form)
     gone = call("aside_delete", name=name[:63], node=node)
-    flash(_("It is deleted: %(what)s.", what=quarantine_words.amount(gone)), FLASH)
+    show_message(_("Deleted: %(what)s.", what=quarantine_words.amount(gone)))
     return redirect(url_for(".aside", node=node), 303)
 
 
@@ -251,7 +252,7 @@ def _delete_page(form: forms.AsideForm, node: str, name: str) -> Answer:
     status = call("status")
     kept = next((archive for archive in call("aside", node=node)["sets"] if archive["name"] == name), None)
     if kept is None:
-        raise RequestRefused(_("There is nothing put aside by that name."), _("Look at the list again."))
+        raise RequestRefused(_("There is no archived data with that name."), _("Reload the list."))
     return page("aside_delete", status=status, node=node, name=name_of(gateways_of(status), node), kept=kept, form=form,
                 say=quarantine_words)
 
@@ -263,22 +264,22 @@ def _delete_page(form: forms.AsideForm, node: str, name: str) -> Answer:
 def sweep_page() -> Answer:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
     status, node = call("status"), request.args.get("node", "")
-    action, deed = _deed(request.args.get("action", ""))
+    action, wording = _action(request.args.get("action", ""))
     if "all" in request.args:
-        only = _clipped_filter(request.args, state=deed.state, limit=NAMED)
+        only = _clipped_filter(request.args, state=wording.state, limit=NAMED)
         found = call("quarantine", **only.page_arguments())
-        only, total, named = replace(only, upto=found["newest"]), found["total"], [row["text"] for row in found["rows"]]
+        only, total, named = replace(only, upto=found["newest"]), found["total"], found["rows"]
         kept_at = next((batch["kept_at"] for batch in found["batches"] if batch["batch"] == only.batch), "")
     else:
         only = Filter(ids=row_ids(request.args.getlist("id")))
         total, kept_at = len(only.ids), ""
-        named = [call("quarantine_row", row_id=row, node=node)["text"] for row in only.ids[:NAMED]]
+        named = [call("quarantine_row", row_id=row, node=node) for row in only.ids[:NAMED]]
     if not total:
-        raise RequestRefused(_("There is no such row in quarantine."), _("Look at the list again."))
-    what = " ".join(filter(None, (quarantine_words.changes(total), quarantine_words.choice(only.table, kept_at))))
+        raise RequestRefused(_("There is no such change in quarantine."), _("Reload the list."))
     return page(
-        "sweep", status=status, node=node, name=name_of(gateways_of(status), node), action=action, deed=deed,
-        what=what, **only.bulk_arguments(), named=named, total=total, form=forms.ActionForm(formdata=None),
+        "sweep", status=status, node=node, name=name_of(gateways_of(status), node), action=action, wording=wording,
+        kept_at=kept_at, **only.bulk_arguments(), named=named, total=total, say=quarantine_words,
+        form=forms.ActionForm(formdata=None),
     )  # fmt: skip
 
 
@@ -287,7 +288,7 @@ def sweep() -> Answer:
     """Start a bulk job. Its progress appears above the list."""
     demand(forms.ActionForm())
     node = request.form.get("node", "")
-    action, _found = _deed(request.form.get("action", ""))
+    action, _found = _action(request.form.get("action", ""))
     if (upto := request.form.get("upto", 0, type=int)) > 0:
         only = _clipped_filter(request.form)
         call("sweep", action=action, node=node, upto=upto, table=only.table, batch=only.batch)
@@ -314,8 +315,8 @@ def sweep_progress() -> Answer:
         may=extension().allows("administer"), form=forms.ActionForm(formdata=None))
 
 
-def _deed(action: str) -> tuple[str, quarantine_words.ActionWords]:
-    deeds = quarantine_words.deeds()
-    if action not in deeds:
-        raise RequestRefused(_("It is not said what is to be done."), _("Press one of the buttons below the list."))
-    return action, deeds[action]
+def _action(action: str) -> tuple[str, quarantine_words.ActionWords]:
+    actions = quarantine_words.actions()
+    if action not in actions:
+        raise RequestRefused(_("No action was selected."), _("Press one of the buttons below the list."))
+    return action, actions[action]

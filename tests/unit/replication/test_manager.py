@@ -14,7 +14,7 @@ from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_REHEARSE_S, ReplicationManager
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_WARM_UP_S, ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
 
 LOOK: dict[str, Any] = {
@@ -185,8 +185,8 @@ def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
     side: ReplicationManager, link: Replicator, clock: Clock
 ) -> None:
     link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
-    side.rehearse_handover()
-    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < MAX_REHEARSE_S
+    side.warm_up_handover()
+    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < MAX_WARM_UP_S
 
 
 @pytest.mark.parametrize(
@@ -197,9 +197,9 @@ def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_wr
 ) -> None:
     link.confirmations = [(confirmed, took_s)]
     with pytest.raises(RequestRefused, match=words) as refused:
-        side.rehearse_handover()
+        side.warm_up_handover()
     assert refused.value.remedy.startswith("No write was refused.")
-    assert MAX_REHEARSE_S < clock.now - 100 < MAX_REHEARSE_S + 2
+    assert MAX_WARM_UP_S < clock.now - 100 < MAX_WARM_UP_S + 2
 
 
 @pytest.mark.parametrize("broken", ["not writable", "does not answer"])
@@ -208,7 +208,7 @@ def test_a_database_in_no_order_keeps_no_hand_over_from_happening(
 ) -> None:
     link.confirmations, link.writable = [(False, 1.0)], False
     link.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
-    side.rehearse_handover()
+    side.warm_up_handover()
     assert clock.now < 102
 
 
@@ -216,7 +216,7 @@ def test_a_frozen_replicator_is_not_waited_for_longer_than_whoever_asked_waits(
     side: ReplicationManager, link: Replicator, clock: Clock
 ) -> None:
     link.frozen = True
-    side.rehearse_handover()
+    side.warm_up_handover()
     assert clock.now - 100 < VERBS["failover"].timeout_s / 2
 
 

@@ -1,4 +1,4 @@
-"""Where a gateway went back in time, nothing is followed on as if nothing had been; on real servers (rule 6)."""
+"""A database that went back in time is detected and compared, on real servers (hard case ``back_in_time``)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication import access, rejoin, subscriptions, timelines
-from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION
@@ -62,7 +62,7 @@ def revert_passive(two: TwoGateways) -> None:
     """Gateway ``b`` loses a row that both have confirmed, and PostgreSQL goes on behind it."""
 
     def confirmed() -> None:
-        pace_of_b(two).keep()
+        flush_control_of_b(two).ensure_running()
         two.a.execute("INSERT INTO voucher VALUES (1, 'confirmed by both')")
         two.settle(two.a, two.b)
         reached = fetch_one(two.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
@@ -77,13 +77,14 @@ def revert_passive(two: TwoGateways) -> None:
     assert two.b.execute("SELECT id FROM voucher") == [(2,)]
 
 
-def pace_of_b(two: TwoGateways) -> Pace:
-    return Pace(lambda: connect(two.b.server.dsn), lambda: connect(two.a.server.dsn), lambda: [], lambda: two.a.id)
+def flush_control_of_b(two: TwoGateways) -> FlushControl:
+    return FlushControl(lambda: connect(two.b.server.dsn), lambda: connect(two.a.server.dsn), lambda: [],
+                        lambda: two.a.id)
 
 
 def may_follow(two: TwoGateways) -> bool:
     with connect(two.b.server.dsn) as own, connect(two.a.server.dsn) as peer:
-        return pace_of_b(two)._may_follow(own, peer)
+        return flush_control_of_b(two)._may_follow(own, peer)
 
 
 def grow_past(gateway: Gateway, position: str) -> None:
@@ -111,7 +112,7 @@ def test_who_went_back_in_time_is_compared_with(two: TwoGateways, monkeypatch: p
     assert not any(replicator.watch.look()["caught_up"] for _ in range(3)), "its commits would wait for nothing"
     replicator.close()
 
-    pace_of_b(two)._run()
+    flush_control_of_b(two)._run()
     assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
@@ -136,7 +137,7 @@ def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGatew
     (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
     grow_past(two.a, position)
     assert "begun anew" in went_back(two.a.connection, two.a.id, position, two.b.connection)
-    pace_of_b(two)._run()
+    flush_control_of_b(two)._run()
     assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
     fork = two.promote(two.a, two.b)
     assert set(two.rejoin(two.b, two.a, fork).ways.values()) == {"compare"}
@@ -187,7 +188,7 @@ def test_a_passive_gateway_that_was_put_back_is_compared(two: TwoGateways, late:
     grow_past(two.b, fetch_one(two.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
     if late:  # its agent begins long after its server
         two.b.execute("CHECKPOINT")
-    pace_of_b(two).keep()
+    flush_control_of_b(two).ensure_running()
     wait_for(lambda: not any(stream.enabled for stream in subscriptions.streams(two.b.connection)))
     rejoined = two.rejoin(two.b, two.a, two.promote(two.a, two.b))
     assert set(rejoined.ways.values()) == {"compare"} and "this gateway went back in time" in rejoined.reasons[0]

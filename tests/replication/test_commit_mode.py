@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.replication import commit_mode, promotion, subscriptions
-from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
@@ -38,15 +38,15 @@ def flushes(side: Side) -> str:
     return str(fetch_one(side.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION))
 
 
-def pace_of(passive: Side, active: Side) -> Pace:
+def flush_control_of(passive: Side, active: Side) -> FlushControl:
     slots = [subscriptions.slot_of(SUBSCRIPTION, passive.node_id)]
-    return Pace(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
+    return FlushControl(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
                 lambda: active.node_id)
 
 
 def test_commits_are_flushed_exactly_while_somebody_waits_for_them(sides: tuple[Side, Side]) -> None:
     a, b = sides
-    pace_of(b, a).keep()
+    flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     worker = subscriptions.streams(b.connection)[0].worker_pid
     a.be_synchronous()
@@ -63,7 +63,7 @@ def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeyp
     """In an asynchronous pair it asked twenty times a second whether they had."""
     a, b = sides
     monkeypatch.setattr(commit_mode, "LOOK_SELDOM_S", 3600.0)
-    pace_of(b, a).keep()
+    flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     a.be_synchronous()
     wait_until(lambda: flushes(b) == "on")
@@ -71,10 +71,10 @@ def test_it_is_told_when_commits_begin_to_wait(sides: tuple[Side, Side], monkeyp
 
 def test_it_ends_with_the_subscription_and_begins_again_when_told(sides: tuple[Side, Side]) -> None:
     a, b = sides
-    keeper = pace_of(b, a)
-    keeper.keep()
+    control = flush_control_of(b, a)
+    control.ensure_running()
     wait_until(lambda: flushes(b) == "off")
-    thread = keeper._thread
+    thread = control._thread
     assert thread is not None
     b.promote(2)
     wait_until(lambda: not thread.is_alive())
@@ -88,7 +88,7 @@ def test_a_stream_whose_slot_is_lost_rests_until_a_rejoin(sides: tuple[Side, Sid
     wait_until(lambda: not fetch_one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
     a.connection.execute("SELECT pg_drop_replication_slot(%s)", (a.slot,))
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-    pace_of(b, a).keep()
+    flush_control_of(b, a).ensure_running()
     wait_until(lambda: not subscriptions.streams(b.connection)[0].enabled)
 
 
@@ -103,7 +103,7 @@ def test_who_was_away_catches_up_with_clients_that_never_pause(sides: tuple[Side
     with Writers(a.server.connect, "INSERT INTO voucher VALUES (%s)") as writers:
         wait_until(lambda: len(writers.acknowledged) > 5000)
         b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        pace_of(b, a).keep()
+        flush_control_of(b, a).ensure_running()
 
         def caught_up() -> bool:
             time.sleep(0.2)  # as often as the replicator looks
@@ -124,7 +124,7 @@ def test_where_nobody_waits_for_a_flush_a_hand_over_does_not_either(sides: tuple
     a, b = sides
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")
     b.connection.execute("SELECT pg_reload_conf()")
-    pace_of(b, a).keep()
+    flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     for number in range(20):
         a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))

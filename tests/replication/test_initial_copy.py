@@ -27,7 +27,7 @@ NOT_READY = "SELECT count(*) FROM pg_index WHERE NOT (indisready AND indisvalid)
 def two(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
     """Gateway ``a`` has rows, ``b`` has others, and nothing is followed yet; every table counts as large."""
     monkeypatch.setattr(initial_copy, "RANGE_PAGES", 2)
-    monkeypatch.setattr(initial_copy, "INDEXED_ANEW", 0)
+    monkeypatch.setattr(initial_copy, "REINDEX_PAGES", 0)
     two = TwoGateways(pair)
     subscriptions.forget_subscriptions(two.b.connection)
     for gateway in (two.a, two.b):

@@ -10,7 +10,7 @@ import pytest
 from psycopg import errors
 
 from flask_hsmx_cluster.replication import promotion, write_fence
-from flask_hsmx_cluster.replication.commit_mode import Pace
+from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import connect, fetch_one
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
@@ -83,7 +83,7 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
 
 
 def be_slow(side: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
-    write_fence.brake(side.connection, ms, boot_time_s() + for_s)
+    write_fence.throttle(side.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
@@ -214,8 +214,8 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     with Writers(lambda: client(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
         passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        Pace(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
-             lambda: NODE_IDS[0]).keep()  # fmt: skip
+        FlushControl(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
+             lambda: NODE_IDS[0]).ensure_running()  # fmt: skip
         wait_until(caught_up)
         assert max(brakes) > 0 == brakes[-1]
         assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1

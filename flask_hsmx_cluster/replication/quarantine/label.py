@@ -1,0 +1,72 @@
+"""Names a quarantined row by what people know it by: a voucher's code, a guest's name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from ...errors import Values
+
+if TYPE_CHECKING:  # the agent and the web app do not load psycopg
+    from ..catalog import SharedTable
+
+#: Characters of a label.
+LONGEST = 80
+#: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
+_NAMES = (
+    "code", "name", "fullname", "displayname", "username", "login", "lastname", "title", "label", "hostname", "email",
+    "mail", "mac", "macaddress", "address",
+)  # fmt: skip
+_SECRET = re.compile(
+    r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
+    r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"
+    r"|(reset|recovery|backup|auth|security|verification)_?code"
+)
+_TEXT = re.compile(r"text|character.*|.*citext|inet|cidr|macaddr8?")
+
+
+def is_secret(column: str) -> bool:
+    """Return whether a column's name suggests a password or another secret."""
+    return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
+
+
+def choose(
+    declared: Sequence[str], table: SharedTable | None, key: Values | None, versions: Iterable[Values | None]
+) -> str:
+    """Return a row's label: the values of the first candidate columns that have any, or else its key.
+
+    :param declared: the label columns that the host has declared.
+    :param table: None if it no longer exists.
+    :param versions: the known versions of the row, the newest last.
+    """
+    values = dict(key or {})
+    for version in versions:
+        values |= version or {}
+    labels = (_listed(values, columns) for columns in (declared, *(_candidates(table) if table else ())))
+    return next(filter(None, labels), _listed(key or {}, key or ()))
+
+
+def name_of(row: Mapping[str, Any]) -> str:
+    """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
+    key = row["key"] or {}
+    return f"{row['table_name']} {row.get('label') or _listed(key, key)}".rstrip()
+
+
+def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
+    """Yield name-like columns, then the unique keys that contain text, the primary key first."""
+    prefix = table.name.lower().replace("_", "").removesuffix("s")
+    texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]
+    plain = {name.lower().replace("_", "").removeprefix(prefix): name for name in texts}
+    unique = [index.columns for index in sorted(table.indexes, key=lambda index: (not index.primary, index.name))
+              if index.unique and index.plain and not set(index.columns).isdisjoint(texts)]
+    names = [name for name in _NAMES if name in plain]
+    # Many rows may have the same code, such as a status code.
+    for name in sorted(names, key=lambda name: name == "code" and (plain[name],) not in unique):
+        yield (plain.get("firstname", ""), plain[name]) if name == "lastname" else (plain[name],)
+    yield from unique
+
+
+def _listed(values: Values, columns: Iterable[str]) -> str:
+    text = ", ".join(value for name in columns if (value := values.get(name)) and not is_secret(name))
+    return text if len(text) <= LONGEST else f"{text[: LONGEST - 1]}…"
