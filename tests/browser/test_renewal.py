@@ -64,7 +64,7 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
         guide = pages["a"]
         guide.click("main >> a:text('Certificates and upgrades')")
         with Visitor(lab.client, lab.virtual_ip) as visitor:
-            guide.click("button[aria-label='Begin: Renew the certificates']")
+            guide.click("button[aria-label='Start: Renew the certificates']")
             for name, other in (("b", "a"), ("a", "b")):
                 at_work = f"li:has-text('Install the new certificate on Gateway {name.upper()}')"
                 guide.wait_for_selector(f"{at_work}[aria-current=step]")
@@ -74,7 +74,7 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
                 bench.click(f"#card-{name} button:text('Reboot')")
                 guide = pages[other]  # the rebooted gateway's pages are away for a moment
                 guide.goto(getattr(pair, other) + "/network/cluster/renewal")
-                seen = f"li:has-text('Gateway {name.upper()} shows the new certificate')"
+                seen = f"li:has-text('Gateway {name.upper()} serves the new certificate')"
                 guide.wait_for_selector(f"{seen}[data-step=seen-done]")
                 assert shown(name) == new[name]
                 if name == "b":
@@ -84,13 +84,13 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
                     guide.click("a:text('Fail over …')")
                     guide.click("main >> button:text('Fail over')")
                     guide.get_by_text("Gateway B is active now.").wait_for()
-            guide.get_by_text("Done: both gateways show their new certificates.").wait_for()
+            guide.get_by_text("Done: both gateways serve their new certificates.").wait_for()
             assert not flaws(guide)
             text = guide.inner_text("main")
             for one in (*new.values(), *old.values()):
                 assert ":".join(one[at : at + 2] for at in range(0, 64, 2)).upper() in text
-            guide.click("button:text('Close it')")
-            guide.get_by_text("The renewal is ended.").wait_for()
+            guide.click("button:text('Close')")
+            guide.get_by_text("The renewal has ended.").wait_for()
     assert {name: shown(name) for name in ADDRESSES} == new != old
     assert all(valid for _, valid in visitor.seen)
     assert list(dict.fromkeys(one for one, _ in visitor.seen)) == [old["a"], new["b"]]

@@ -191,8 +191,8 @@ def test_what_the_kernel_lets_in_beyond_that_is_found(pair: Lab) -> None:
         (found,) = pair.a.call("firewall")["findings"]
     finally:
         pair.a.namespace.run("nft", "delete", "table", "inet", "wide")
-    assert found["key"] == "firewall_range" and "22/tcp (files) is open to 10.99.0.0/24" in found["text"]
-    assert "10.99.0.2 or 10.98.0.2 or 10.0.0.2" in found["remedy"]
+    assert found["key"] == "firewall_range" and "22/tcp (files)" in found["text"] and "10.99.0.0/24" in found["text"]
+    assert "10.99.0.2, 10.98.0.2, 10.0.0.2" in found["remedy"]
 
 
 @needs_postgres

@@ -166,7 +166,7 @@ def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     with broken_dhcp(active):
         wait_for_roles(lab, lab.other(active))
         wait_for_alarm(active, "could not serve guests after a failover", "bad option")
-    assert "the check DHCP on lan0 fails" in str(active.call("events"))
+    assert "failed check DHCP on lan0" in str(active.call("events"))
     by_hand(lab)
 
 

@@ -83,7 +83,7 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         wanted = {**held["settings"], "notify": [target.as_dict()]}
         active.call("propose", settings=wanted, base_revision=held["revision"])
         assert active.cli("notify", "test", "noc")["answer"] == "10.0.0.50 answered 204 No Content"
-        wait_until(lambda: told_by(survivor) == "told the active gateway", lambda: told_by(survivor))
+        wait_until(lambda: told_by(survivor) == "forwarded to the active gateway", lambda: told_by(survivor))
         lab.faults.power_off(active)
         wait_until(
             lambda: monitor.count("event", "active") and monitor.count("raised", "peer"),
@@ -91,7 +91,7 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         )
         lab.faults.power_on(active)
         wait_for_roles(lab, active=survivor)
-        wait_until(lambda: told_by(active) == "told the active gateway", lambda: told_by(active))
+        wait_until(lambda: told_by(active) == "forwarded to the active gateway", lambda: told_by(active))
     happened = Counter((one["state"], one["key"], one["gateway"]) for one in monitor.news if one["state"] != "test")
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened

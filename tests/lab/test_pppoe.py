@@ -77,7 +77,7 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     wait(lambda: shown(active)["state"] == "up", "it is not shown")
-    wait(lambda: "not the active one" in shown(lab.other(active))["text"], "it is not shown on the passive")
+    wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
     for gateway in lab.gateways:
         told = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
         assert "secret" not in told + gateway.log("agent") and not list((gateway.state / "pppoe").glob("*"))
@@ -119,7 +119,7 @@ def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:
     def alarms() -> list[str]:
         return [alarm["text"] for alarm in active.call("status")["alarms"] if alarm["key"] == "pppoe_fibre"]
 
-    wait(lambda: any("refused user name and password" in text for text in alarms()), "no alarm")
+    wait(lambda: any("refused the user name or password" in text for text in alarms()), "no alarm")
     assert not has_session(active)
     propose(lab, [FIBRE])
     wait_for_session(lab, active)

@@ -152,7 +152,7 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
         found = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
-        if not any(event["kind"] == "services_late" or "not waited for" in str(event["text"]) for event in found):
+        if not any(event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in found):
             break
     else:
         pytest.fail("The addresses never waited long enough")
@@ -184,7 +184,7 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
     assert within(10, lambda: expected <= alarm_keys(other)), (alarm_keys(other), shown(other))
     assert within(10, lambda: "hook_after_passive_python_hangs" in alarm_keys(former)), shown(former)
     texts = " ".join(event["text"] for event in other.call("events", limit=50)["events"])
-    assert "Hook fails (before_active) failed" in texts and "was not done within 0.2 s" in texts
+    assert "Hook fails (before_active) failed" in texts and "did not finish within 0.2 s" in texts
 
 
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
@@ -219,9 +219,9 @@ def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(p
     broken.touch()
     try:
         assert within(20, lambda: other.role() == "active"), shown(active)
-        assert "the check card fails" in str(active.call("events", limit=20))
+        assert "failed check card" in str(active.call("events", limit=20))
         assert within(10, lambda: "check_card" in alarm_keys(active))
-        assert "the check card fails" in str(other.call("status")["peer"]["health"])
+        assert "failed check card" in str(other.call("status")["peer"]["health"])
     finally:
         broken.unlink()
     assert within(20, lambda: active.call("status")["readiness"]["ready"])

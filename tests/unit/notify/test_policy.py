@@ -216,14 +216,11 @@ def test_the_subject_says_the_worst_first_and_the_body_what_to_do() -> None:
         for one in (DISK, DEAD)
     )
     message = Message("gateway-a", "c", "2030-01-02T03:04:09.000+00:00", news)
-    assert notify_message.subject(message) == "[gateway-a] ALARM: gateway-b is not heard. (+1)"
-    assert "What to do: Is it powered on?" in notify_message.body(message) and "03:04:05 UTC" in notify_message.body(
-        message
-    )
-    assert (
-        len(notify_message.subject(Message("g" * 64, "c", "", (Notice("raised", "", "", "", "critical", "x" * 600),))))
-        <= 150
-    )
+    layout = notify_message.Layout(message)
+    assert layout.subject() == "[gateway-a] ALARM: gateway-b is not heard. (+1)"
+    assert "What to do: Is it powered on?" in layout.body() and "2030-01-02 03:04:05 UTC" in layout.body()
+    long = Message("g" * 64, "c", "", (Notice("raised", "", "", "", "critical", "x" * 600),))
+    assert len(notify_message.Layout(long).subject()) <= 150
 
 
 def test_news_from_outside_are_one_short_line() -> None:

@@ -1,0 +1,107 @@
+"""E-mails are in the configured language, whichever way their notices took. Syslog and webhooks stay English."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.notify import mail, syslog, webhook
+from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.notify.manager import events
+from flask_hsmx_cluster.notify.message import Message, Notice
+from flask_hsmx_cluster.notify.policy import TargetState
+from flask_hsmx_cluster.notify.state import StateFile
+from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.translations import catalog
+
+from .test_manager import Pair, pair  # noqa: F401 - a fixture
+
+AT = "2030-01-02T03:04:05.000+00:00"
+MAIL = Target("night", "mail", "", sender="gateway@example.com", recipients=("night@example.com",))
+TEXT = Sentence("%(name)s fails: %(why)s", name="100% {DNS}", why=Sentence("the disk is full"))
+ALARM = Notice("raised", "disk@a", "disk", "gateway-a", "critical", TEXT, Sentence("Free some disk space."), AT, id="1")
+GERMAN = {
+    "%(name)s fails: %(why)s": "%(name)s schlägt fehl: %(why)s", "the disk is full": "die Platte ist voll",
+    "Free some disk space.": "Platz schaffen.", "What to do: %(remedy)s": "Abhilfe: %(remedy)s",
+    "critical": "kritisch", "User: %(user)s": "Benutzer: %(user)s",
+}  # fmt: skip
+IN_GERMAN = "100% {DNS} schlägt fehl: die Platte ist voll"
+
+
+@pytest.fixture(autouse=True)
+def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    known = {"de": {key: (text,) for key, text in GERMAN.items()}}
+    monkeypatch.setattr(catalog, "messages", lambda language: known.get(language, {}))
+    with monkeypatch.context() as zone:
+        zone.setenv("TZ", "CET-1")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def in_sender(*news: Notice) -> Message:
+    """Return a message as the sending process reads it."""
+    return Message.from_dict(json.loads(json.dumps(Message("gateway-a", "c", AT, news, language="de").as_dict())))
+
+
+def body(*news: Notice) -> str:
+    return str(mail.written(MAIL, in_sender(*news)).get_content())
+
+
+def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
+    written = mail.written(MAIL, in_sender(ALARM))
+    assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}" and written["Content-Language"] == "de"
+    assert written.get_content().splitlines()[:3] == [
+        "ALARM (kritisch), gateway-a, 2. Jan. 2030, 04:04:05 CET", IN_GERMAN, "Abhilfe: Platz schaffen.",
+    ]  # fmt: skip
+    assert written.as_bytes().isascii()
+
+
+def test_syslog_and_webhooks_stay_english() -> None:
+    message = in_sender(replace(ALARM, kind="reminder", user="anna"))
+    assert syslog.written(message.news[0], "a").decode().endswith(f"STILL: gateway-a: {TEXT} Free some disk space.")
+    assert webhook.content(message)["text"].splitlines()[:4] == [
+        "STILL (critical), gateway-a, 2030-01-02 03:04:05 UTC", TEXT, "What to do: Free some disk space.", "",
+    ]  # fmt: skip
+
+
+def test_an_e_mail_names_the_user_of_an_event() -> None:
+    row = {"id": 1, "kind": "maintenance", "severity": "info", "text": TEXT, "at": AT}
+    assert f"{IN_GERMAN}\nBenutzer: anna  Bcc: x\n" in body(*events([{**row, "user": "anna\r\nBcc: x"}], "a"))
+    assert "Benutzer" not in body(*events([row, {**row, "user": None}], "a"))
+
+
+def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
+    old = {key: value for key, value in json.loads(json.dumps(ALARM.as_dict())).items() if key != "user"}
+    written = body(Notice.from_dict({**old, "at": "yesterday"}))
+    assert TEXT in written and "yesterday" in written
+
+
+def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
+    memory = StateFile.load(str(tmp_path))
+    memory.voices["night"] = TargetState(waiting=[ALARM])
+    memory.voices["night"].try_later((ALARM,), MAIL.recipients, "", 0.0)
+    memory.save()
+    state = StateFile.load(str(tmp_path)).voices["night"]
+    assert IN_GERMAN in body(*state.waiting) and IN_GERMAN in body(*state.put_off[0].news)
+
+
+def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: F811
+    def send(target: Target, message: Message) -> Any:
+        sent.append(message)
+        return pair.post.by("A")(target, message)
+
+    sent: list[Message] = []
+    alarm = {"key": "disk", "severity": "critical", "text": TEXT, "remedy": ""}
+    cluster = pair.notifiers["A"]._cluster
+    cluster.config = replace(cluster.config, language="de")
+    pair.notifiers["A"]._send = send
+    pair.notifiers["B"]._status = lambda: {**pair.status("B"), "alarms": [alarm]}
+    assert pair.run(60) == ["A: raised disk"]
+    assert sent[0].language == "de" and IN_GERMAN in body(*sent[0].news)
