@@ -1,0 +1,120 @@
+"""``flask cluster history``, ``incident``, ``graphs`` and ``support``."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import click
+
+from ..cli.base import call, command, int_range, print_json, say
+from ..errors import RequestRefused, cause_of
+from ..linux import file_io
+from ..settings.values import Json
+from ..translate import format_time
+from ..verbs import VERBS
+from . import support_file, text
+from .config import INCIDENT_ID, SPANS
+
+_span = click.option("--span", type=click.Choice(list(SPANS)), default="day", show_default=True,
+                     help="24 hours, 7 days or 30 days.")  # fmt: skip
+
+
+@command
+@_span
+@click.option("--limit", type=int_range(VERBS["history"].arguments["limit"]), default=20, show_default=True)
+@click.option("--before", type=int_range(VERBS["history"].arguments["before"]), help="Continue an earlier list.")
+def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
+    """Show roles and incidents over time."""
+    found = call("history", span=span, limit=limit, **{"before": before} if before else {})
+    if as_json:
+        return print_json(found)
+    for lane in found["lanes"]:
+        say(f"{lane['name']}: {text.lane(lane)}")
+    say(f"Incidents in the last {text.spans()[span]}: {found['total']}")
+    for one in found["incidents"]:
+        outage = f" (outage {text.outage(one)})" if one["outage"] else ""
+        say(f"{format_time(one['at'], 'seconds')} {text.incident_sign(one)[1]} {one['id']}  {text.title(one)}{outage}")
+        say(f"    {text.reason(one)}")
+    if found["before"]:
+        say(f"Older ones: flask cluster history --span {span} --before {found['before']}")
+    return _say_problem(found)
+
+
+@command
+@click.argument("link", metavar="[ID]", default="")
+def incident(link: str, as_json: bool) -> None:
+    """Show an incident of both gateways.
+
+    Without an ID it shows the last failover.
+    """
+    if not re.fullmatch(INCIDENT_ID, link):
+        raise RequestRefused("That is not the ID of an incident.", "`flask cluster history` lists the IDs.")
+    found = call("incident", id=link)
+    if as_json:
+        return print_json(found)
+    say(f"{text.title(found)}, {format_time(found['at'], 'seconds')} (incident {found['id']})")
+    say(text.reason(found))
+    if found["outage"]:
+        say(f"Outage: {text.outage(found)}. {text.outage_method(found)}")
+    for event in found["events"]:
+        by = f" (by {event['user']})" if event["user"] else ""
+        sign = text.sign(event["severity"])[1]
+        say(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
+        for line in event["evidence"]:
+            say(f"{'':15}- {line}")
+    for note in text.clock_notes(found):
+        say(note)
+    if found["omitted"]:
+        say(f"Events that are not shown: {found['omitted']}")
+    return _say_problem(found)
+
+
+@command
+@_span
+def graphs(span: str, as_json: bool) -> None:
+    """Show round trip, loss, lag and WAL kept.
+
+    With --json it prints every point of the graphs.
+    """
+    found = call("graphs", span=span)
+    if as_json:
+        return print_json(found)
+    for name, (title, _hint) in text.metrics().items():
+        figures = text.summary(name, found["series"][name])
+        say(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
+    return None
+
+
+@command
+@click.option("--output", type=click.Path(dir_okay=False, path_type=Path),
+              help="The file to write. By default it is named after the time.")  # fmt: skip
+def support(output: Path | None, as_json: bool) -> None:
+    """Write one file for support.
+
+    It has status, events, settings without secrets, log and versions of both gateways. With --json and without
+    --output it is printed instead.
+    """
+    if output is not None and output.exists() and not output.is_file():
+        raise RequestRefused(f"{output} is not a regular file.", "Name a file, or print the content with --json.")
+    found = support_file.collect(call)
+    if as_json and output is None:
+        return print_json(found)
+    path = output or Path(support_file.file_name())
+    try:
+        file_io.write(path, json.dumps(found, indent=1))
+    except OSError as error:
+        raise RequestRefused(f"{path} cannot be written: {cause_of(error)}.",
+                             "Name another place with --output.") from None  # fmt: skip
+    if as_json:
+        return print_json({"file": str(path), "missing": found["missing"]})
+    say(f"Wrote {path}.")
+    for missing in found["missing"]:
+        say(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")
+    return None
+
+
+def _say_problem(found: Json) -> None:
+    if found["problem"]:
+        say(f"! {found['problem']}")
