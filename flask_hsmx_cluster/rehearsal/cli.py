@@ -38,7 +38,7 @@ def _status(as_json: bool) -> None:
     _print_window(overview["window"])
     for sheet in overview["sheets"]:
         say(f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
-            f"{words.milliseconds(sheet['longest_outage_ms']):>9}  {words.who(sheet)}")  # fmt: skip
+            f"{words.longest_outage(sheet).text:>12}  {words.who(sheet)}")  # fmt: skip
     return None
 
 

@@ -48,9 +48,7 @@ def who(sheet: Json) -> str:
     return sheet["by"] or _("An administrator")
 
 
-def milliseconds(value: float | None) -> str:
-    if value is None:
-        return "–"
+def milliseconds(value: float) -> str:
     if value >= 10_000:
         return _("%(number)s s", number=number(value / 1000, 1))
     return _("%(number)s ms", number=number(value, 1 if value < 100 else 0))
@@ -67,7 +65,8 @@ def outage(found: Json) -> Line:
         how = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
     if not found["ended"]:
         return Line("bad", _("More than %(time)s", time=milliseconds(found["ms"])), how)
-    return Line("ok", milliseconds(found["ms"]), how)
+    time = milliseconds(found["ms"])
+    return Line("ok", time if found["method"] == "ping" else _("Up to %(time)s", time=time), how)
 
 
 def _missing(sheet: Json, text: str) -> Line:
@@ -75,8 +74,7 @@ def _missing(sheet: Json, text: str) -> Line:
 
 
 def longest_outage(sheet: Json) -> Line:
-    measured = [found for move in sheet["moves"] for found in move["outages"] if found["ms"] is not None]
-    return outage(max(measured, key=lambda found: found["ms"])) if measured else _missing(sheet, _("Not measured"))
+    return outage(sheet["longest_outage"]) if sheet["longest_outage"] else _missing(sheet, _("Not measured"))
 
 
 def services(sheet: Json) -> Line:
