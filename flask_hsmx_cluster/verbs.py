@@ -12,8 +12,8 @@ from typing import Any, Literal
 
 from .decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from .firewall.rules import MOST_PEERS
-from .settings.model import CONFIRM_WITHIN_S
 from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
+from .settings.model import CONFIRM_WITHIN_S
 
 #: A JSON Schema.
 Schema = dict[str, Any]

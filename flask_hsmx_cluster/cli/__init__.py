@@ -6,6 +6,7 @@ the error output, or with ``--json`` also ``{"error": {...}}`` on the output; th
 
 from ..files import cli as files_cli
 from ..firewall import cli as firewall_cli
+from ..history import cli as history_cli
 from ..installation import cli as installation_cli
 from ..networks import cli as networks_cli
 from ..notify import cli as notify_cli
@@ -19,6 +20,6 @@ from . import agent, operate
 from .base import cluster
 
 __all__ = [
-    "agent", "cluster", "files_cli", "firewall_cli", "installation_cli", "networks_cli", "notify_cli", "operate",
-    "pppoe_cli", "quarantine_cli", "renewal_cli", "replication_cli", "services_cli", "settings_cli",
+    "agent", "cluster", "files_cli", "firewall_cli", "history_cli", "installation_cli", "networks_cli", "notify_cli",
+    "operate", "pppoe_cli", "quarantine_cli", "renewal_cli", "replication_cli", "services_cli", "settings_cli",
 ]  # fmt: skip
