@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.simulation.source import digest
 
 from . import chaos, data, failover, files, fuzz, guests, network, simulation
+from .pairs import Former
 from .results import Results
 
 BENCHES = {
@@ -31,17 +32,22 @@ def main() -> int:
         help="measure anew; else the runs that this commit, or what is simulated, has had already count",
     )
     parser.add_argument("--seconds", type=float, default=fuzz.SECONDS, help="fuzz: time of each run (default: 300)")
+    parser.add_argument("--former", default="", metavar="COMMIT", help="failover: measure this commit, too, in turn")
     options = parser.parse_args()
     fuzz.SECONDS = options.seconds
     bench = BENCHES[options.name]
     cases = [case for case in options.cases.split(",") if case]
     if unknown := set(cases) - set(bench.UNITS):
         parser.error(f"no such case: {', '.join(sorted(unknown))}; there are {', '.join(bench.UNITS)}")
+    cases = cases or [case for case in bench.UNITS if not case.startswith("former_")]
+    if options.former:
+        Former.commit = options.former
+        cases += [f"former_{case}" for case in cases if f"former_{case}" in bench.UNITS]
     source = digest() if bench is simulation else ""
     results = Results.of_this_source(options.name, bench.UNITS, options.again, source)
     try:
         more = {"minutes": options.minutes} if bench is chaos else {}
-        bench.measure(results, cases or list(bench.UNITS), options.runs, options.long_runs, **more)
+        bench.measure(results, cases, options.runs, options.long_runs, **more)
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)
     print(results.table())

@@ -22,7 +22,7 @@ from sample_app.lab import AddressWatch, ArpWatch, Gateway, LabError, Pinger
 from sample_app.lab.privileges import AGENT_UID
 from sample_app.lab.topology import CableKind
 
-from .pairs import Contender, Keepalived, Ours, OursWithData, Pair, running
+from .pairs import Contender, Former, FormerWithData, Keepalived, Ours, OursWithData, Pair, running
 from .results import Results
 
 Figures = dict[str, float]
@@ -178,7 +178,7 @@ SCENARIOS = (
     Scenario({"poweroff_switch_1s": "ms"}, _power_off("poweroff_switch_1s", 1000), heartbeat_ms=1000),
 )
 
-CONTENDERS: tuple[Contender, ...] = (Ours, OursWithData, Keepalived)
+CONTENDERS: tuple[Contender, ...] = (Ours, Former, OursWithData, FormerWithData, Keepalived)
 
 
 def units_of(contenders: Sequence[Contender], scenarios: Sequence[Scenario]) -> dict[str, str]:

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.topology import CableKind
+from tests.upgrade.installation import Installation, take_out
 
 from .data_lab import APP
 
@@ -113,6 +114,31 @@ class OursWithData(Ours):
     @staticmethod
     def case(name: str) -> str:
         return f"{name}_data"
+
+
+class Former(Ours):
+    """Ours as it was at another commit."""
+
+    commit = ""
+
+    def __init__(self, lab: Lab, heartbeat_ms: int) -> None:
+        source = take_out(Former.commit, lab.directory / "former")
+        for gateway in lab.gateways:
+            gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
+            Installation(gateway).begin(source)
+        super().__init__(lab, heartbeat_ms)
+
+    @staticmethod
+    def case(name: str) -> str:
+        return f"former_{name}"
+
+
+class FormerWithData(Former):
+    data = True
+
+    @staticmethod
+    def case(name: str) -> str:
+        return f"former_{name}_data"
 
 
 class Keepalived:
