@@ -117,12 +117,12 @@ _ID = integer(1, 2**62)
 _IDS = array(_ID, 1, 1000)
 _NODE = text(32).optional(description="A gateway's id; empty: this one.")
 _TABLE = text(200).optional(description="schema.table; empty: all.")
-_BATCH = matching("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$").optional(description="Of one rejoin; empty: all.")
+_BATCH = matching("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$").optional(description="Of one resync; empty: all.")
 _STATE = choice("", "kept", "reapplied", "discarded").optional()
 _ROW_LIMIT = integer(1, MAX_ROWS).optional(default=50)
 ROW_FILTER = {"node": _NODE, "table": _TABLE, "batch": _BATCH, "state": _STATE}
 # An empty name passes here: the agent refuses it with a better message.
-_OPERATOR = replace(text(64, minLength=1, description="Who decides this."),
+_OPERATOR = replace(text(64, minLength=1, description="The name to record with this decision."),
                     check=lambda name: len(name) <= 64 and name.isprintable())  # fmt: skip
 EVENT_LIMIT = integer(1, 500).optional(default=100)
 MAINTENANCE_TIME = integer(60, MAX_MAINTENANCE_S).optional(default=3600)
@@ -140,13 +140,13 @@ VIEW, ADMINISTER = False, True
 
 VERBS: dict[str, Verb] = {verb.name: verb for verb in (
     # Status
-    Verb("status", VIEW, 5, "GET status", "How both gateways are"),
-    Verb("ports", VIEW, 5, "GET ports", "This gateway's network ports"),
-    Verb("peer_ports", VIEW, 10, "GET peer-ports", "The other gateway's", patient=True),
-    Verb("events", VIEW, 5, "GET events", "What happened, newest first",
+    Verb("status", VIEW, 5, "GET status", "The status of both gateways"),
+    Verb("ports", VIEW, 5, "GET ports", "This gateway's network interfaces"),
+    Verb("peer_ports", VIEW, 10, "GET peer-ports", "The other gateway's network interfaces", patient=True),
+    Verb("events", VIEW, 5, "GET events", "List the events, newest first",
          {"limit": integer(1, 1000).optional(), "before": _ID.optional(nullable=True)},
          query={"limit": EVENT_LIMIT, "before": _ID.optional()}),
-    Verb("firewall", VIEW, 10, "GET firewall", "The rules for the other gateway",
+    Verb("firewall", VIEW, 10, "GET firewall", "The firewall rules for the other gateway",
          {"peers": _PEERS}, query={"peer": _PEERS}, own_view=True),
     # History
     Verb("history", VIEW, 10, "GET history", "Roles and incidents of both gateways over a time span",
@@ -158,7 +158,7 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
     Verb("support_part", ADMINISTER, 15, patient=True,
          arguments={"part": choice(*SUPPORT_PARTS), "peer": BOOLEAN, "after": integer(0, 2**62).optional()}),
     # Settings
-    Verb("settings", VIEW, 5, "GET settings", "The settings in force"),
+    Verb("settings", VIEW, 5, "GET settings", "The current settings"),
     Verb("preflight", VIEW, 30, "POST preflight", "Check settings",
          {"settings": _SETTINGS.optional(nullable=True)}, patient=True),
     Verb("propose", ADMINISTER, 45, "POST settings", "Change the settings",
@@ -175,58 +175,60 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
          {"keep": choice("mine", "theirs")}, signal=_SAVED),
     # Membership
     Verb("create", ADMINISTER, 30, "POST create", "Create a cluster", {"settings": _SETTINGS}, signal=_SAVED),
-    Verb("pairing_code", ADMINISTER, 5, "POST pairing-code", "Draw a new pairing code"),
+    Verb("pairing_code", ADMINISTER, 5, "POST pairing-code", "Create a new pairing code"),
     Verb("join", ADMINISTER, 60, "POST join", "Join the other gateway's cluster",
          {"address": text(64, description="192.0.2.1 or 192.0.2.1:8080"), "code": text(64), "ends": _ENDS},
          signal=("joined", "peer")),
     Verb("leave", ADMINISTER, 15, "POST leave", "Leave the cluster",
          {"force": BOOLEAN.optional()}, signal=("left", "peer_informed")),
-    Verb("replace", ADMINISTER, 20, "POST replace", "Forget the other gateway, which is dead",
+    Verb("replace", ADMINISTER, 20, "POST replace", "Replace the other gateway, which is dead",
          signal=("replaced", "replaced")),
     Verb("repair", ADMINISTER),
     # Role
     Verb("failover", ADMINISTER, 20, "POST failover", "Fail over", signal=("failover_requested", "to", "took_ms")),
-    Verb("take_over", ADMINISTER, 5, "POST take-over", "End the wait for the other gateway", {"by": _OPERATOR}),
+    Verb("take_over", ADMINISTER, 5, "POST take-over", "Take over from a gateway that is silent", {"by": _OPERATOR}),
     Verb("maintenance", ADMINISTER, 20, "POST maintenance", "Switch maintenance on or off",
          {"on": BOOLEAN, "duration_s": MAINTENANCE_TIME}),
     Verb("restart", ADMINISTER, 5, "POST agent/restart", "Restart the agent; addresses and role stay",
          {"within_s": RESTART_TIME}),
     # Renewal, PPPoE, notifications, files
     Verb("renewal", VIEW, 5, "GET renewal", "Certificates, versions and a renewal that is under way"),
-    Verb("renewal_look", ADMINISTER, 20, "POST renewal/look", "The same, looked at anew", patient=True),
+    Verb("renewal_look", ADMINISTER, 20, "POST renewal/look", "Read both certificates again", patient=True),
     Verb("renewal_begin", ADMINISTER, 30, "POST renewal/begin", "Begin a renewal",
          {"kind": RENEWAL_KIND}, patient=True),
-    Verb("renewal_end", ADMINISTER, 20, "POST renewal/end", "End it", patient=True),
+    Verb("renewal_end", ADMINISTER, 20, "POST renewal/end", "End the renewal", patient=True),
     Verb("pppoe", ADMINISTER, 10, "POST pppoe", "Dial a PPPoE connection, or disconnect it",
          {"name": text(32), "connect": BOOLEAN}, patient=True),
     Verb("notify_test", ADMINISTER, 40, "POST notify/test", "Send a test message", {"name": text(32)}, patient=True),
-    Verb("files_sync", ADMINISTER, 5, "POST files/sync", "Look at all files now"),
-    Verb("files_allow", ADMINISTER, 10, "POST files/allow-deletions", "Let deletions be done that wait",
+    Verb("files_sync", ADMINISTER, 5, "POST files/sync", "Synchronise all files now"),
+    Verb("files_allow", ADMINISTER, 10, "POST files/allow-deletions", "Approve pending file deletions",
          {"tree": text(32)}, patient=True),
     # Shared data
-    Verb("verify", ADMINISTER, 30, "POST data/verify", "Begin to compare both gateways", patient=True),
-    Verb("verified", VIEW, 30, "GET data/verify", "How far the comparison is", patient=True),
-    Verb("quarantine", VIEW, 30, "GET data/quarantine", "Rows in quarantine",
+    Verb("verify", ADMINISTER, 30, "POST data/verify", "Start comparing both gateways' data", patient=True),
+    Verb("verified", VIEW, 30, "GET data/verify", "Progress or result of the comparison", patient=True),
+    Verb("quarantine", VIEW, 30, "GET data/quarantine", "List the changes in quarantine",
          {**ROW_FILTER, "after": integer(0, 2**62).optional(), "limit": _ROW_LIMIT, "whole": BOOLEAN.optional()},
          query={**ROW_FILTER, "after": integer(0, 2**59).optional(), "limit": _ROW_LIMIT}, own_view=True, patient=True),
-    Verb("quarantine_row", VIEW, 30, "GET data/quarantine/{row_id}", "One row",
+    Verb("quarantine_row", VIEW, 30, "GET data/quarantine/{row_id}", "One quarantined change",
          {"row_id": _ID, "node": _NODE}, query={"node": _NODE}, own_view=True, patient=True),
     Verb("quarantine_value", VIEW, 30,
          arguments={"row_id": _ID, "which": choice("key", "new_row", "old_row"), "column": text(200),
                     "offset": integer(0, 2**40).optional(), "node": _NODE}, patient=True),
-    Verb("discard", ADMINISTER, 30, "POST data/quarantine/discard", "Discard rows",
+    Verb("discard", ADMINISTER, 30, "POST data/quarantine/discard", "Discard quarantined changes",
          {"ids": _IDS, "node": _NODE}, patient=True, signal=("quarantine_discarded", "discarded", "node")),
-    Verb("reapply", ADMINISTER, 60, "POST data/quarantine/reapply", "Make a change again",
+    Verb("reapply", ADMINISTER, 60, "POST data/quarantine/reapply", "Apply a quarantined change again",
          {"row_id": _ID, "overwrite": BOOLEAN.optional(), "node": _NODE, "seen": text(64).optional()},
          patient=True, signal=("quarantine_reapplied", "row_id", "node")),
-    Verb("sweep", ADMINISTER, 30, "POST data/quarantine/sweep", "Begin to do it to many",
+    Verb("sweep", ADMINISTER, 30, "POST data/quarantine/sweep", "Start a bulk action on the quarantine",
          {"action": choice("reapply", "discard", "restore"), "ids": _IDS.optional(), "upto": _ID.optional(),
           "node": _NODE, "table": _TABLE, "batch": _BATCH}, patient=True),
-    Verb("swept", VIEW, 30, "GET data/quarantine/sweep", "How far it is", {"node": _NODE}, own_view=True, patient=True),
-    Verb("sweep_stop", ADMINISTER, 30, "POST data/quarantine/sweep-stop", "Stop it", {"node": _NODE}, patient=True),
-    Verb("aside", VIEW, 30, "GET data/aside", "What a gateway has put aside",
+    Verb("swept", VIEW, 30, "GET data/quarantine/sweep", "Progress of the bulk action",
          {"node": _NODE}, own_view=True, patient=True),
-    Verb("aside_delete", ADMINISTER, 60, "POST data/aside/delete", "Delete a set for good",
+    Verb("sweep_stop", ADMINISTER, 30, "POST data/quarantine/sweep-stop", "Stop the bulk action",
+         {"node": _NODE}, patient=True),
+    Verb("aside", VIEW, 30, "GET data/aside", "List a gateway's archived data",
+         {"node": _NODE}, own_view=True, patient=True),
+    Verb("aside_delete", ADMINISTER, 60, "POST data/aside/delete", "Delete an archive permanently",
          {"name": text(63), "node": _NODE}, patient=True),
     # Messages from the peer
     Verb("pair", VIEW, 30, arguments={"message": text(MAX_LINE)}, relayed=True),

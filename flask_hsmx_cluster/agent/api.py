@@ -186,7 +186,7 @@ class AgentAPI(AgentStatus, DataVerbs):
     def _hand_over(self) -> dict[str, Any]:
         self._demand_same_settings()
         self._renewal.demand_safe()
-        self._rehearse()
+        self._warm_up()
         return self._request("failover")
 
     def _request(self, action: str, **arguments: Any) -> dict[str, Any]:
@@ -227,7 +227,7 @@ class AgentAPI(AgentStatus, DataVerbs):
                 self._demand_same_settings()
                 self._renewal.demand_safe()
                 self._rpc.announce("failover")
-            self._rehearse()
+            self._warm_up()
         result = self._request("maintenance", on=on, duration_s=duration_s)
         self._store.set_maintenance_until(Moment.after(duration_s) if on else None)
         return result

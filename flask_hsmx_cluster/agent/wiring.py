@@ -111,7 +111,7 @@ class Agent(ABC):
         self._creator = Creator(self._cluster, self._rpc, self._data)
         self._joining = Joining(self._cluster, self._rpc, post, self._data)
         self._leaving = Leaving(self._cluster, self._rpc, self._creator, self._hand_over)
-        self._rehearse: Callable[[], None] = self._data.rehearse_handover if self._data else lambda: None
+        self._warm_up: Callable[[], None] = self._data.warm_up_handover if self._data else lambda: None
         self._other_managers = ManagersWatch()
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)

@@ -32,9 +32,9 @@ def many(schema: Schema) -> Schema:
     return {"type": "array", "items": schema}
 
 
-def of(**keys: Schema) -> Schema:
+def of(optional: dict[str, Schema] | None = None, /, **keys: Schema) -> Schema:
     """Return the schema of an object with at least these keys."""
-    return {"type": "object", "properties": keys, "required": list(keys)}
+    return {"type": "object", "properties": keys | (optional or {}), "required": list(keys)}
 
 
 def by_name(schema: Schema) -> Schema:
@@ -122,6 +122,7 @@ SCHEMAS: dict[str, Schema] = {
     ),
     "Coverage": of(replicable=FLAG, counts={"type": "object"}, tables=many({"type": "object"}), warnings=many(ANY)),
     "Row": of(
+        {"label": TEXT},
         id=WHOLE, text=TEXT, schema_name=TEXT, table_name=TEXT, key=_VALUES, old_row=_VALUES, new_row=_VALUES,
         operation={"type": "string", "enum": ["insert", "update", "delete", "truncate"]}, committed_at=TEXT,
         kept_at=TEXT, state=TEXT, note=TEXT, shortened=FLAG, source_node=TEXT, term=WHOLE, end_lsn=TEXT, batch=TEXT,
@@ -194,7 +195,7 @@ _ANSWERS: dict[str, Schema] = {
     "quarantine": ref("Page"),
     "quarantine_row": ref("Row"),
     "export": many(ref("Row")),
-    "reapply": of(made=FLAG),
+    "reapply": of({"name": TEXT}, made=FLAG),
     "discard": of(discarded=WHOLE),
     "aside": ref("Aside"),
     "aside_delete": ref("AsideSet"),

@@ -30,7 +30,7 @@ SELECTED = (
 )  # fmt: skip
 #: Preparing, promoting, copying, joining again, comparing, and the host's schemas.
 ONE_OF_A_KIND = [f"tests/replication/test_{name}.py"
-                 for name in ("generated_schemas", "host_schemas", "core", "prepare")]
+                 for name in ("generated_schemas", "host_schemas", "promotion", "prepare")]
 IMPORT_ALL = """
 import importlib, pkgutil, flask_hsmx_cluster as package
 for module in pkgutil.walk_packages(package.__path__, "flask_hsmx_cluster."):
