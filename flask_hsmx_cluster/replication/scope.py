@@ -7,7 +7,7 @@ quoted, and a row condition consists of columns of the key, literals and compari
 **Mirrored columns.** Two columns hold the same fact of either gateway: ``own_ip`` of gateway A is ``peer_ip`` on
 gateway B. Logical replication cannot rename columns. So both are published under their names, and a trigger on the
 subscriber swaps them (:func:`mirror_trigger_sql`). It is enabled for the replica role only: it fires in the apply
-worker, in the first copy, and in a session that sets ``session_replication_role = replica`` to write the other
+worker, in the initial copy, and in a session that sets ``session_replication_role = replica`` to write the other
 gateway's rows, and never for the host's own writes. Both gateways have it, always; the direction of the replication
 decides where it works. It is sound under three conditions, which are checked:
 

@@ -145,7 +145,7 @@ def test_a_launcher_that_pauses_for_an_hour_is_begun_anew(lab: Lab, active: Gate
         finally:
             connection.execute("ALTER SYSTEM RESET wal_retrieve_retry_interval")
             connection.execute("SELECT pg_reload_conf()")
-    assert "its launcher begins anew" in passive.log("agent")
+    assert "restarting its launcher" in passive.log("agent")
     with Writers(lab) as writers:
         more(writers)
     assert nothing_lost(writers, lab) is active

@@ -17,7 +17,7 @@ from .hotel import hotel, in_order, needs_postgres, same, wait_until
 
 pytestmark = needs_postgres
 
-#: What the manual says belongs to one machine.
+#: What the manual says belongs to one gateway.
 ONE_MACHINES = {"language", "licence", "performance", "certificate", "firewall_rule", "backup_settings", "backup"}
 
 _BACKUP = "INSERT INTO backup (name, made_at, size) VALUES ('nightly', now(), 4096)"

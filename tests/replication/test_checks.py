@@ -147,7 +147,7 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
         subscriptions.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (2, 20)")
     done = checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
-    assert done == ["bill: being copied, and followed afterwards"]
+    assert done == ["Newly shared and being copied: bill"]
     gateways.a.execute("INSERT INTO bill VALUES (3, 30)")
     wait_for(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
     (kept,) = gateways.b.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'hsmx_cluster_aside'")
@@ -237,7 +237,7 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
     assert keys(result.findings) - {"database_disk"} == {"database_durability"}, "these servers have fsync = off"
     parts.execute("CREATE TABLE part_2 PARTITION OF part FOR VALUES FROM ('2027-01-01') TO ('2028-01-01')")
     result = looked(parts, PARTS)
-    assert result.renew and result.done == ["the guard is put on public.part_2"]
+    assert result.renew and result.done == ["Write protection was restored on public.part_2"]
     write_fence.arm(parts.connection, PARTS)
     assert not looked(parts, PARTS).renew
 
@@ -340,7 +340,7 @@ def test_a_schema_of_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest
         monkeypatch.setattr(schema, "STEPS", (*schema.STEPS, "SELECT 1"))
         schema.install(connection, "a" * 32, "")
         monkeypatch.undo()
-        with pytest.raises(DatabaseFailure, match="this firmware knows") as refused:
+        with pytest.raises(DatabaseFailure, match="this firmware supports only") as refused:
             schema.install(connection, "a" * 32, "")
         assert "newer firmware" in refused.value.remedy
 

@@ -55,7 +55,7 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     second = run()
     assert (second.exit_code, second.stdout) == (0, "Nothing to change.\n")
     lacks = run("--check")
-    assert lacks.exit_code == 1 and "The shared table public.shared_by_the_host does not exist here." in lacks.output
+    assert lacks.exit_code == 1 and "The shared table public.shared_by_the_host does not exist." in lacks.output
     assert "fsync is off" in lacks.output and "ALTER SYSTEM SET fsync = on" in lacks.output
     with psycopg.connect(pair.a.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE shared_by_the_host (id integer PRIMARY KEY)")

@@ -315,7 +315,7 @@ def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, ho
 @pytest.mark.parametrize(("cause", "advice", "remedy"), [
     ("ALTER TABLE t DETACH PARTITION rest", "partition", "ALTER TABLE t ATTACH PARTITION rest DEFAULT"),
     ("ALTER TABLE t ADD CONSTRAINT c CHECK (id > 1) NOT VALID", "same constraints", "ALTER TABLE t DROP CONSTRAINT c"),
-    ("SET session_replication_role = replica; INSERT INTO t VALUES (1)", "in the way", "DELETE FROM t"),
+    ("SET session_replication_role = replica; INSERT INTO t VALUES (1)", "conflicts with the change", "DELETE FROM t"),
 ])  # fmt: skip
 def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, remedy: str) -> None:
     both = host("CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY LIST (id);"
@@ -325,7 +325,7 @@ def test_table_cause_and_remedy_are_told(host: Host, cause: str, advice: str, re
     wait_for(lambda: subscriptions.streams(both.b.connection)[0].apply_errors > 1)
     failure = checks.last_failure(both.b.connection)
     assert "public.t" in failure and advice in remedy_for(failure)
-    assert is_conflict(failure) == (advice == "in the way")
+    assert is_conflict(failure) == (advice == "conflicts with the change")
     if not is_conflict(failure):
         assert both.rejoin(both.b, both.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
     both.b.execute(remedy)

@@ -143,7 +143,7 @@ def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
     subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
-    assert "room: made anew" in checks.resync_recreated(b.connection, a.connection)[0]
+    assert "copied again: room" in checks.resync_recreated(b.connection, a.connection)[0]
     gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)] and b.quarantine() == ()
     assert checks.resync_recreated(b.connection, a.connection) == []

@@ -134,4 +134,4 @@ def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
     assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched's")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
-        "The shared table t.absent does not exist here."]
+        "The shared table t.absent does not exist."]

@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC
 from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import access
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, fetch_one
+from flask_hsmx_cluster.errors import RequestRefused, Values
+from flask_hsmx_cluster.replication import access, catalog
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
 from flask_hsmx_cluster.replication.quarantine.filter import Filter
 from flask_hsmx_cluster.replication.quarantine.reapply import ReapplyConflict, make, request
 from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, describe, mark
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
+from flask_hsmx_cluster.replication.scope import Scope
 from flask_hsmx_cluster.replication.subscriptions import slot_of
 
 from .conftest import Pair
@@ -72,13 +75,40 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
     assert two.a.execute("SELECT table_name, key FROM hsmx_cluster.dirty_key") == [("voucher", {"id": "101"})]
 
 
+def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) -> None:
+    lost = "INSERT INTO voucher VALUES (101, 'KX7-22Q', 60); DELETE FROM voucher WHERE id = 101"
+    kept = rejoined(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
+    rows = quarantine_view.page(two.a.connection, Filter(), {}, two.scope)["rows"]
+    assert [(row["operation"], row["label"]) for row in rows] == [("insert", "KX7-22Q"), ("delete", "KX7-22Q")]
+    assert rows[0]["text"].startswith("voucher KX7-22Q created ")
+    assert conflict(two, kept[0]).message == "voucher KX7-22Q exists on the active gateway with other values."
+    declared = Scope(tuple(replace(table, label=("minutes", "id")) for table in two.scope.tables))
+    assert quarantine_view.single(two.a.connection, kept[0].id, {}, declared)["label"] == "60, 101"
+
+
+@pytest.mark.parametrize(("columns", "values", "expected"), [
+    ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": "Ann Lee"}, "Ann Lee"),
+    ("id int PRIMARY KEY, mac text, name text", {"id": "1", "mac": "02:01", "name": None}, "02:01"),
+    ("id int PRIMARY KEY, first_name text, last_name text", {"first_name": "Ann", "last_name": "Lee"}, "Ann, Lee"),
+    ("id int PRIMARY KEY, code text, thing_name text", {"code": "200", "thing_name": "Lobby"}, "Lobby"),
+    ("id int PRIMARY KEY, code text UNIQUE, name text", {"code": "KX7", "name": "Day pass"}, "KX7"),
+    ("id int PRIMARY KEY, serial_no text UNIQUE", {"id": "1", "serial_no": "S-9"}, "S-9"),
+    ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
+])  # fmt: skip
+def test_default_label(pair: Pair, columns: str, values: Values, expected: str) -> None:
+    with connect(pair.a.dsn) as connection:
+        connection.execute(f"CREATE TABLE public.things ({columns})".encode())
+        (table,) = catalog.describe(connection, [catalog.Wanted("public", "things")]).values()
+    assert label.choose((), table, {"id": "1"}, [values]) == expected
+
+
 def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGateways) -> None:
     fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
     quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
     within = fetch_one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
-    with pytest.raises(MalformedMessage, match="within a transaction"):
+    with pytest.raises(MalformedMessage, match="inside a transaction"):
         quarantine_store.keep(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
     assert two.a.quarantine() == ()
 
@@ -159,7 +189,7 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
             super().__init__(*values)  # type: ignore[arg-type]
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
-    page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), names={})
+    page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
     assert len(page["rows"]) == 1 and page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
     seen, after = 1, page["after"]
@@ -169,19 +199,19 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
         )
         seen, after = seen + len(page["rows"]), page["after"]
     assert seen == 60
-    assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), names={})["after"] is None
+    assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
 
 def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
     kept = rejoined(two, LOST)
     at = kept[0].committed_at.astimezone(UTC)
     names = {two.a.id: "gw-a"}
-    assert describe(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} on gw-a"
+    assert describe(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
     assert describe(kept[1], names, UTC).startswith("voucher 1 changed ")
     assert describe(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
-    first = quarantine_view.page(own, Filter(state="", limit=5), names={})
-    second = quarantine_view.page(own, Filter(state="", after=first["after"], limit=50), names={})
+    first = quarantine_view.page(own, Filter(state="", limit=5), {}, two.scope)
+    second = quarantine_view.page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
@@ -200,28 +230,28 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
     rejoined(two, f"INSERT INTO voucher {many}")
     own, ids, after = two.a.connection, [], 0
     while True:
-        page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), names={})
+        page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
         assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
-    brief = quarantine_view.page(own, Filter(state="kept", limit=50), names={})
+    brief = quarantine_view.page(own, Filter(state="kept", limit=50), {}, two.scope)
     assert len(brief["rows"]) > 20 and all(row["shortened"] for row in brief["rows"])
     assert brief["rows"][0]["new_row"]["photo"].endswith("…") and brief["rows"][0]["new_row"]["id"] == "201"
     assert brief["tables"] == [{"table": "public.voucher", "rows": 60}] and brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
-    assert quarantine_view.page(own, Filter(state="discarded", limit=50), names={})["total"] == 1
+    assert quarantine_view.page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
 
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
     (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
-    row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"})
+    row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"}, two.scope)
     assert row["text"].startswith("voucher 201 created ") and row["text"].endswith("on gw-a")
     assert not row["shortened"] and len(row["new_row"]["photo"]) == 50000
     with pytest.raises(RequestRefused, match="no row"):
-        quarantine_view.single(two.a.connection, kept.id + 1000, {})
+        quarantine_view.single(two.a.connection, kept.id + 1000, {}, two.scope)
 
 
 def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
@@ -270,7 +300,7 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
     again(two, update, overwrite=True)
     again(two, delete, overwrite=True)
     assert two.b.execute("SELECT id, minutes, length(photo) FROM voucher WHERE id IN (1, 8)") == [(1, 999, 5000)]
-    with pytest.raises(RequestRefused, match="not repeated"):
+    with pytest.raises(RequestRefused, match="cannot be applied again"):
         again(two, two.a.quarantine()[2])
 
 
@@ -341,22 +371,22 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
         two, f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
              f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
              f"UPDATE voucher SET photo = {BIG} WHERE id = 1")
-    told = quarantine_view.single(two.a.connection, kept[0].id, {})
+    told = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
     assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
     assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
-    page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), names={})
+    page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
     assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)")[0]
     assert longest == 2 * (2 << 20)
-    keeper: Any = QuarantineView(lambda: two.a.connection, lambda: None, lambda: None)  # type: ignore[arg-type, return-value]
+    view: Any = QuarantineView(lambda: two.a.connection, lambda: None, lambda: None)  # type: ignore[arg-type, return-value]
     pieces = [""]
     while len("".join(pieces)) < longest:
-        pieces.append(keeper.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])
+        pieces.append(view.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])
     assert kept[1].new_row and "".join(pieces) == kept[1].new_row["photo"]
     for which, column in (("old_row", "none"), ("key", "photo")):
         with pytest.raises(RequestRefused, match="no such value"):
-            keeper.value(kept[1].id, which, column, 0)
+            view.value(kept[1].id, which, column, 0)
     for row in kept:
         again(two, row)
     photos = "SELECT id, length(photo), md5(photo) = md5({big}) FROM voucher WHERE id IN (1, 101) ORDER BY id"

@@ -39,14 +39,14 @@ class Work:
     def __init__(self, two: TwoGateways, lost: str, written: str = "") -> None:
         self.two = two
         two.rejoin(two.a, two.b, part(two, lost, written))
-        self.own, self.active = self._keeper(two.a, two.b), self._keeper(two.b, two.a)
+        self.own, self.active = self._view(two.a, two.b), self._view(two.b, two.a)
         self.ended: list[dict[str, Any]] = []
         verbs = {"quarantine_count": self.own.count, "quarantine_ids": self.own.ids, "mark": self.own.mark}
         self.sweep = BulkJob(BulkActions(
             lambda verb, **arguments: verbs[verb](**arguments),  # type: ignore[operator]
             lambda ids: self.active.make_some(ids, there=True), self.ended.append))
 
-    def _keeper(self, gateway: Gateway, other: Gateway) -> QuarantineView:
+    def _view(self, gateway: Gateway, other: Gateway) -> QuarantineView:
         setup = ReplicatorConfig(gateway.server.dsn, gateway.id, None, self.two.scope)
         return QuarantineView(lambda: gateway.connection, lambda: setup, lambda: connect(other.server.dsn))
 
@@ -80,7 +80,7 @@ def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoG
     found = work.do("reapply")
     assert (found["done"], found["unfit"], found["stopped"]) == (3, 3, False)
     assert {one["kind"]: one["rows"] for one in found["reasons"]} == {"changed": 1, "unique": 1, "refused": 1}
-    assert any("voucher 1 was changed on the active gateway, too" in one["example"] for one in found["reasons"])
+    assert any("voucher 1 was also changed on the active gateway" in one["example"] for one in found["reasons"])
     assert work.states() == {"kept": 3, "reapplied": 3}
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (999,)]
 
@@ -99,7 +99,7 @@ def test_one_table_or_one_rejoin_and_no_row_that_came_after_it_was_looked_at(two
     assert work.do("restore", table="public.room")["done"] == 3
     assert work.do("discard", ids=[page["rows"][0]["id"], newest + 1])["done"] == 1
     assert work.states() == {"discarded": 11, "kept": 3}
-    with pytest.raises(RequestRefused, match="no such row"):
+    with pytest.raises(RequestRefused, match="no such change"):
         work.sweep.begin("restore", replace(ALL, table="public.none"))
 
 
@@ -118,7 +118,7 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
     def counted(ids: list[int], before: Any, after: Any) -> dict[str, Any]:
         sizes.append(len(ids))
         if len(sizes) == 3:
-            with pytest.raises(RequestRefused, match="being worked on already"):
+            with pytest.raises(RequestRefused, match="already running"):
                 work.sweep.begin("discard", ALL)
             work.sweep._stopping.set()
         return mark(ids, before, after)
@@ -196,14 +196,14 @@ def test_what_was_put_aside_is_listed_with_its_size_and_deleted_as_a_whole(two: 
         ("public.voucher", "public.voucher", 50), ("public.guest", "public.guest", 2)}
     assert (former["name"], former["current"], former["tables"]) == ("hsmx_cluster_aside_20300506070809", False, 0)
     for name in ("public", "hsmx_cluster", "hsmx_cluster_aside_of_mine", "hsmx_cluster_aside'; --", ""):
-        with pytest.raises(RequestRefused, match="nothing put aside by that name"):
+        with pytest.raises(RequestRefused, match="no archived data with that name"):
             work.own.drop_aside(name)
     assert work.own.drop_aside(former["name"])["tables"] == 0
     two.a.execute('CREATE VIEW public.made_of_it AS SELECT * FROM hsmx_cluster_aside."public.guest"')
     with pytest.raises(DatabaseFailure, match="other objects depend"):
         work.own.drop_aside(archived_copies.ASIDE)
     two.a.execute("DROP VIEW public.made_of_it; UPDATE hsmx_cluster.node SET copying = true")
-    with pytest.raises(RequestRefused, match="first copy is under way"):
+    with pytest.raises(RequestRefused, match="during the initial copy"):
         work.own.drop_aside(archived_copies.ASIDE)
     two.a.execute("UPDATE hsmx_cluster.node SET copying = false")
     assert work.own.drop_aside(archived_copies.ASIDE)["rows"] == 52

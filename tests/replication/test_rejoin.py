@@ -228,7 +228,7 @@ def test_a_gateway_that_was_promoted_amid_its_rejoin_is_compared_with(
         two.rejoin(two.a, two.b, fork)
     fork = two.promote(two.a, two.b)
     rejoined = two.rejoin(two.b, two.a, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "when it took over" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"} and "took over before its own resync" in rejoined.reasons[0]
     assert ("voucher", "delete", ("9",)) in words(two.b.quarantine())
     assert not any(row.note == FOUND_BY_COMPARISON for row in two.b.quarantine())
     two.settle(two.a, two.b)

@@ -26,7 +26,7 @@ def test_the_cause_is_told_for_each_address_without_a_socket(pair: Pair) -> None
     with connect(pair.a.dsn) as connection:
         connection.execute(f"ALTER SYSTEM SET listen_addresses = '127.0.0.1, {LATER}'".encode())
     (found,) = why(pair, "127.0.0.1", LATER)
-    assert "not restarted since" in found and "prepare" not in found
+    assert "not been restarted since" in found and "prepare" not in found
 
 
 def test_it_is_among_what_is_seen_of_the_database(pair: Pair) -> None:

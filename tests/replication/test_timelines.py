@@ -156,7 +156,7 @@ def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_i
     fork = two.promote(two.b, two.a)
     grow_past(two.a, fork.lsn)
     rejoined = two.rejoin(two.a, two.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "this gateway went back in time" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"} and "This gateway's database went back" in rejoined.reasons[0]
     two.settle(two.b, two.a)
     assert fetch_one(two.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert two.verify(two.b, two.a).equal
@@ -191,7 +191,7 @@ def test_a_passive_gateway_that_was_put_back_is_compared(two: TwoGateways, late:
     flush_control_of_b(two).ensure_running()
     wait_for(lambda: not any(stream.enabled for stream in subscriptions.streams(two.b.connection)))
     rejoined = two.rejoin(two.b, two.a, two.promote(two.a, two.b))
-    assert set(rejoined.ways.values()) == {"compare"} and "this gateway went back in time" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"} and "This gateway's database went back" in rejoined.reasons[0]
     two.settle(two.a, two.b)
     assert two.verify(two.a, two.b).equal
     assert may_follow(two), "once is enough"
@@ -206,7 +206,7 @@ def test_a_gateway_that_was_put_back_and_became_active_is_compared_with(two: Two
     two.b.restart()
     timelines.number(two.b.connection, two.b.id)
     rejoined = two.rejoin(two.a, two.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"} and "the active gateway went back" in rejoined.reasons[0]
+    assert set(rejoined.ways.values()) == {"compare"} and "active gateway's database went back" in rejoined.reasons[0]
     assert [row.key for row in two.a.quarantine()] == [{"id": "1"}]
     two.settle(two.b, two.a)
     assert two.verify(two.b, two.a).equal

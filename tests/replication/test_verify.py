@@ -105,7 +105,7 @@ def test_a_passive_gateway_that_does_not_stream_is_waited_for_or_said_to_catch_u
     two.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     two.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
     monkeypatch.setattr(verify_module, "MAX_APPLY_S", 0.2)
-    with pytest.raises(ClusterError, match=r"still catching up: it lacks \d+ bytes"):
+    with pytest.raises(ClusterError, match=r"still catching up \(\d+ bytes left"):
         two.verify(two.a, two.b)
     monkeypatch.undo()
     release = threading.Timer(0.5, lambda: two.b.execute("ALTER SUBSCRIPTION hsmx_cluster ENABLE"))

@@ -34,10 +34,10 @@ def shown(client: Any, path: str, code: int = 200) -> str:
 
 
 def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, kept: FakeAgent) -> None:
-    assert "Nothing is put aside on gateway-a." in shown(client, PAGE)
+    assert "There is no archived data on gateway-a." in shown(client, PAGE)
     page = shown(client, f"{PAGE}?node={PEER_ID}")
-    assert "Kept since 2030-05-06" in page and "2 tables, about 52 rows, 24 kB" in page and "of this cluster" in page
-    assert "Kept since a moment that is not known" in page and "and 58 more" in page
+    assert "Archived on 6 May 2030" in page and "2 tables, about 52 rows, 24 kB" in page and "current cluster" in page
+    assert "Date unknown" in page and "and 58 more" in page
     assert """sudo -u postgres psql 'hsmx' -c 'TABLE "hsmx_cluster_aside"."public.voucher"'""" in page
     assert "pg_dump --schema='hsmx_cluster_aside_20290102030405' 'hsmx' > aside.sql" in page
     assert f'href="/network/cluster/aside?node={PEER_ID}"' in shown(client, f"{PREFIX}/quarantine?node={PEER_ID}")
@@ -51,15 +51,15 @@ def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgen
     assert "Tick this" in answer.text and len(kept.aside[PEER_ID]) == 2
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})
     assert answer.status_code == 303 and [one["name"] for one in kept.aside[PEER_ID]] == ["hsmx_cluster_aside"]
-    assert "It is deleted: 60 tables" in shown(client, answer.location)
+    assert "Deleted: 60 tables" in shown(client, answer.location)
     for other in (name, "public", "x" * 5000, ""):
-        assert "nothing put aside by that name" in shown(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
+        assert "no archived data with that name" in shown(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
 
 
 def test_a_gateway_that_is_away_and_data_that_is_not_shared(client: Any, kept: FakeAgent) -> None:
     kept.refusals["aside"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     page = shown(client, f"{PAGE}?node={PEER_ID}")
-    assert "What lies on gateway-b cannot be shown now: The other gateway does not answer." in page
+    assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
 
 
 def test_nothing_is_deleted_without_permission_or_token(make_app: Any, kept: FakeAgent) -> None:
@@ -86,13 +86,13 @@ def test_hostile_names_stay_one_word_of_a_command_and_no_markup(client: Any, kep
 
 
 def test_from_the_command_line_and_by_rest(run: Any, client: Any, kept: FakeAgent) -> None:
-    assert "Nothing is put aside." in run("database", "aside").output
+    assert "There is no archived data." in run("database", "aside").output
     found = run("database", "aside", "--on", "gateway-b").output
-    assert "hsmx_cluster_aside: Kept since 2030-05-06" in found and "psql 'hsmx'" in found and "pg_dump" in found
+    assert "hsmx_cluster_aside: Archived on 6 May 2030" in found and "psql 'hsmx'" in found and "pg_dump" in found
     order = ("database", "aside", "--on", "gateway-b", "--delete", "hsmx_cluster_aside")
     assert "Delete 2 tables" in run(*order, code=1).stderr and len(kept.aside[PEER_ID]) == 2
-    assert "It is deleted: 2 tables" in run(*order, "--yes").output
-    assert "nothing put aside by that name" in run(*order, "--yes", code=1).stderr
+    assert "Deleted: 2 tables" in run(*order, "--yes").output
+    assert "no archived data with that name" in run(*order, "--yes", code=1).stderr
     path = PREFIX + "/api/data/aside"
     assert [one["tables"] for one in client.get(f"{path}?node={PEER_ID}").json["sets"]] == [60]
     form = {"name": f"hsmx_cluster_aside{FORMER}", "node": PEER_ID}

@@ -16,7 +16,7 @@ from .test_browser import browser, page, pytestmark  # noqa: F401  # fixtures, a
 def scene(agent: FakeAgent) -> None:
     long = {"id": "1", "note": "x" * 400, "name": "Maria-Antonia von und zu Hohenlohe"}
     agent.keep(PEER_ID, kept_row(1), kept_row(2, operation="update", old_row={**long, "note": "y"}, new_row=long,
-                                              text="guest " + "5f3a" * 12 + " changed 11:04:10 on gateway-b"))
+                                              table_name="guest", label="5f3a" * 12))
     agent.conflict_of[1] = conflict_of()
 
 
@@ -38,8 +38,8 @@ def test_no_page_is_faint_wide_or_nameless(page: Any, formed: FakeAgent, view: s
             page.goto(PREFIX + path)
             assert flaws(page) == {}, (name, view)
     page.goto(f"{PREFIX}/quarantine/row?node={PEER_ID}&id=1")
-    page.get_by_role("button", name="Make it again").click()
-    page.get_by_text("This change does not fit any more").first.wait_for()
+    page.get_by_role("button", name="Apply again").click()
+    page.get_by_text("This change has a conflict").first.wait_for()
     assert flaws(page) == {}
     assert [one for one in page.complaints if "409" not in one] == []
 
@@ -48,7 +48,7 @@ def test_a_comparison_is_followed_to_its_end(page: Any, formed: FakeAgent) -> No
     formed.data = data_status()
     page.goto(PREFIX + "/verify")
     page.get_by_role("button", name="Compare now").click()
-    page.get_by_text("It begins.").wait_for()
+    page.get_by_text("Starting.").wait_for()
     formed.verified = comparing()
     page.get_by_text("280,000 of 360,100 rows").wait_for()
     bar = page.get_by_role("progressbar", name="Comparison")
@@ -65,13 +65,13 @@ def test_a_comparison_is_followed_to_its_end(page: Any, formed: FakeAgent) -> No
 def test_all_rows_of_a_page_are_ticked_at_once(page: Any, formed: FakeAgent) -> None:  # noqa: F811
     scene(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
-    everything, boxes = page.get_by_label("All on this page"), page.locator("input[name=id]")
+    everything, boxes = page.get_by_label("Select all on this page"), page.locator("input[name=id]")
     everything.check()
     assert [box.is_checked() for box in boxes.all()] == [True, True]
     boxes.first.uncheck()
     assert not everything.is_checked()
     everything.check()
-    page.get_by_role("button", name="Discard the ticked ones").click()
+    page.get_by_role("button", name="Discard selected").click()
     page.get_by_text("Discard 2 changes?").wait_for()
     assert page.complaints == []
 
@@ -80,13 +80,13 @@ def test_what_is_under_way_is_followed_to_its_end_and_stopped(page: Any, formed:
     scene(formed)
     formed.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
-    page.get_by_role("link", name="Discard all of these").click()
+    page.get_by_role("link", name="Discard all").click()
     page.get_by_role("button", name="Discard", exact=True).click()
     page.get_by_text("30,000 of 120,000").wait_for()
     formed.swept = formed.swept | {"done": 60000}
     page.get_by_text("60,000 of 120,000").wait_for()
     page.get_by_role("button", name="Stop").click()
-    page.get_by_text("60,000 changes discarded. It was stopped.").wait_for()
+    page.get_by_text("60,000 changes were discarded. The action was stopped.").wait_for()
     assert page.complaints == []
 
 
@@ -95,7 +95,7 @@ def test_rows_are_chosen_and_discarded_by_keyboard(page: Any, formed: FakeAgent)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     page.locator("input[name=id]").first.focus()
     page.keyboard.press("Space")
-    page.get_by_role("button", name="Discard the ticked ones").focus()
+    page.get_by_role("button", name="Discard selected").focus()
     page.keyboard.press("Enter")
     page.get_by_text("Discard 1 change?").wait_for()
     page.get_by_role("button", name="Discard", exact=True).focus()

@@ -52,11 +52,12 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
         for column in table.columns:
             assert column.name in text
     for words in (
-        "a voucher is good on &lt;both&gt;", "kind &lt;&gt; &#39;wan&#39;", "rule: a licence belongs to one machine",
+        "a voucher is good on &lt;both&gt;", "kind &lt;&gt; &#39;wan&#39;", "rule: a licence belongs to one gateway",
         "not declared", "radius.nas", "bulk: shared, may lag", "mirrored: own and other swapped",
-        "it is other on the other gateway", "each gateway computes it", "declared: each gateway has its own",
-        "4 shared, 2 bulk, 1 local; 1 of them not declared", "which is bulk and may lag behind",
-        "its fields are not known here",
+        "stored as other on the other gateway", "computed by each gateway",
+        "declared local: each gateway has its own value",
+        "4 shared, 2 bulk, 1 local; 1 of them not declared", "is a bulk table and may lag behind",
+        "its columns are not listed",
     ):
         assert words in text
     assert "not PostgreSQL" not in text and "secret" not in text
@@ -74,7 +75,7 @@ def test_the_configuration_chooses_the_reading_of_the_interfaces(make_app: Any, 
 
 def test_the_settings_page_leads_there(client: Any, formed: FakeAgent) -> None:
     assert f'href="{PREFIX}/coverage"' in client.get(PREFIX + "/").text
-    assert "This firmware has told of no table." in client.get(PREFIX + "/coverage").text
+    assert "This firmware declares no tables." in client.get(PREFIX + "/coverage").text
 
 
 def test_looking_is_enough_and_needed(make_app: Any) -> None:
@@ -87,7 +88,7 @@ def test_command_line(make_app: Any, metadata: MetaData) -> None:
     text = run(app).stdout
     assert "⇄ public.voucher: shared (declared: a voucher is good on <both>)" in text
     assert "⇄ public.interface: shared – rows: kind <> 'wan' (rule:" in text
-    assert "    ⌂ seen: local: each gateway has its own (declared: each gateway has its own)" in text
+    assert "    ⌂ seen: local: each gateway has its own (declared local: each gateway has its own value)" in text
     assert "    ⇄ kind: shared, key" in text
     assert "! Table public.guest, log_id:" in text
     found = json.loads(run(app, "--json").stdout)

@@ -14,40 +14,40 @@ from flask_hsmx_cluster.text import status as words
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, data_status, following_status, peer_status
 
-COPIES = "copies the other gateway's data"
+COPIES = "Copying the other gateway's data"
 STATES: dict[str, tuple[str, Any, str, str]] = {
     "synchronous": ("active", data_status(), "ok", "Every write is confirmed by both gateways."),
     "degraded": ("active", data_status(synchronous=False, degraded_since_s=725.0), "bad",
-                 "Writes are confirmed by this gateway only, for 12 min 5 s now."),
+                 "For 12 min 5 s, writes have been confirmed by this gateway only."),
     "degraded, and slowed": ("active", data_status(synchronous=False, degraded_since_s=9.0, follower={
         **data_status()["follower"], "lag_bytes": 3 << 20, "brake_ms": 16}), "bad",
-        "for 9 s now. Writes are slowed by 16 ms each so that gateway-b catches up, 3.0 MB left."),
+        "gateway only. Writes are throttled by 16 ms each so that gateway-b can catch up (3.0 MB left)."),
     "being filled": ("active", data_status(synchronous=False, degraded_since_s=725.0, follower={
         **data_status()["follower"], "streaming": False, "filled": False}), "info",
-        "gateway-b is being filled with this gateway's data for the first time."),
-    "a moment": ("active", data_status(synchronous=False), "warn", "by this gateway only, at this moment."),
+        "The initial copy to gateway-b is in progress."),
+    "a moment": ("active", data_status(synchronous=False), "warn", "are currently confirmed by this gateway only."),
     "by choice": ("active", data_status(synchronous=False, wants_synchronous=False), "info",
-                  "by this gateway only: asynchronous by configuration."),
+                  "by this gateway only: replication is configured as asynchronous."),
     "by choice, alone": ("active", data_status(synchronous=False, wants_synchronous=False, follower=None), "bad",
-                         "gateway-b does not get what is written here."),
-    "read-only": ("active", data_status(writable=False), "bad", "The database of this gateway refuses writes."),
-    "follows": ("passive", following_status(), "ok", "This gateway follows gateway-b."),
-    "begins": ("passive", following_status(step="begins", under_way=True), "info", "begins to follow gateway-b."),
-    "rejoins": ("passive", following_status(step="replaces what was changed", under_way=True), "info",
-                "catches up with gateway-b: it replaces what was changed."),
+                         "gateway-b receives no changes from this gateway."),
+    "read-only": ("active", data_status(writable=False), "bad", "This gateway's database refuses writes."),
+    "follows": ("passive", following_status(), "ok", "This gateway replicates from gateway-b."),
+    "begins": ("passive", following_status(step="", under_way=True), "info", "Replication from gateway-b is starting."),
+    "rejoins": ("passive", following_status(step="Replacing changed rows", under_way=True), "info",
+                "The resync with gateway-b is in progress. Replacing changed rows."),
     "copies": ("passive", following_status(step=COPIES, done=1200, total=50000, copying=True, under_way=True), "info",
-               "The first copy is under way: this gateway copies the other gateway's data."),
+               "The initial copy is in progress. Copying the other gateway's data."),
     "failed": ("passive", following_status(step=COPIES, error="The disk is full"), "bad",
-               "This gateway does not follow gateway-b: The disk is full"),
+               "This gateway does not replicate from gateway-b: The disk is full"),
     "cut": ("passive", data_status(synchronous=False, follower=None, streams=[
         {"name": "hsmx_cluster", "enabled": True, "worker_pid": None, "origin_lsn": "0/0", "error_count": 3}]), "warn",
-        "This gateway gets no changes from gateway-b at the moment."),
-    "not yet": ("passive", data_status(synchronous=False, follower=None), "warn", "does not follow gateway-b yet."),
+        "This gateway currently receives no changes from gateway-b."),
+    "not yet": ("passive", data_status(synchronous=False, follower=None), "warn", "replicate from gateway-b yet."),
     "problem": ("active", data_status(problem="PostgreSQL does not answer.", remedy="Start it."), "bad",
-                "cannot be kept like the other gateway's: PostgreSQL does not answer."),
+                "cannot be replicated: PostgreSQL does not answer."),
     "set-up": ("active", {"set_up": False, "problem": "", "remedy": "", "synchronous": False, "degraded_since_s": None,
-                          "follower": None}, "info", "is being made ready"),
-    "no cluster in force": ("standalone", data_status(follower=None), "warn", "while the cluster settings are not in"),
+                          "follower": None}, "info", "is being set up"),
+    "no cluster in force": ("standalone", data_status(follower=None), "warn", "until the cluster settings are"),
 }  # fmt: skip
 
 
@@ -108,7 +108,7 @@ def test_progress_is_what_was_told(
 ) -> None:
     scene(formed, "passive", following_status(step=COPIES, done=done, total=total, copying=True, under_way=True))
     part = shown(client)
-    assert re.search(rf'<progress aria-label="First copy"{element}></progress> <span>{text}', part)
+    assert re.search(rf'<progress aria-label="Initial copy"{element}></progress> <span>{text}', part)
 
 
 def test_a_reason_that_has_a_remedy_is_shown_with_it(client: Any, formed: FakeAgent) -> None:
@@ -130,10 +130,10 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
 @pytest.mark.parametrize(
     ("role", "stale", "text"),
     [
-        ("passive", WAITS, "data as of 2030-05-06 07:08 UTC: that of gateway-b may be newer. It waits for 47 s more"),
-        ("passive", {**WAITS, "left_s": None}, "may be newer. It does not serve."),
-        ("passive", {**WAITS, "in_step_at": ""}, "data of which time is not known"),
-        ("active", {**WAITS, "waits": False}, "This gateway serves data as of 2030-05-06 07:08 UTC"),
+        ("passive", WAITS, "07:08 UTC, and the data on gateway-b may be newer. It takes over in 47 s."),
+        ("passive", {**WAITS, "left_s": None}, "may be newer. It does not take over."),
+        ("passive", {**WAITS, "in_step_at": ""}, "The age of its data is unknown"),
+        ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],
 )
 def test_data_that_may_be_older_is_said_to_be(

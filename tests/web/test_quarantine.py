@@ -13,6 +13,7 @@ from flask import Flask
 
 from flask_hsmx_cluster.control import error_from_dict
 from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.replication.quarantine.filter import CHANGED_ON_BOTH
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, kept_row
@@ -23,7 +24,7 @@ PAGE = PREFIX + "/quarantine"
 @pytest.fixture
 def waiting(formed: FakeAgent) -> FakeAgent:
     """Three rows wait on the other gateway, none here."""
-    formed.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", text="room 12 deleted 11:03:00 on x"))
+    formed.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete"))
     return formed
 
 
@@ -43,9 +44,21 @@ def made(agent: FakeAgent) -> list[dict[str, Any]]:
 def test_it_opens_where_something_waits_and_names_both_gateways(client: Any, waiting: FakeAgent) -> None:
     page = shown(client)
     assert "On gateway-a" in page and "On gateway-b" in page
-    assert "voucher 8841 created 11:02:13 on gateway-b" in page and "public.voucher" in page
+    assert "voucher 8841 created" in page and "public.voucher" in page
     assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
-    assert "Nothing waits in quarantine on gateway-a." in shown(client, f"{PAGE}?node={OWN_ID}")
+    assert "The quarantine on gateway-a is empty." in shown(client, f"{PAGE}?node={OWN_ID}")
+
+
+def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, formed: FakeAgent) -> None:
+    formed.keep(OWN_ID, kept_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
+    client.set_cookie("hsmx_zone", "Europe/Brussels")
+    for path in (PAGE, f"{PAGE}/row?id=1"):
+        page = shown(client, path)
+        assert "voucher KX7-22Q created" in page and "13:02:13 CEST" in page and "Also changed on the other" in page
+    assert "voucher KX7-22Q created" in shown(client, f"{PAGE}/many?action=discard&id=1")
+    formed.verb_reapply = lambda **_: {"made": True, "name": "voucher KX7-22Q"}  # type: ignore[method-assign]
+    answer = client.post(f"{PAGE}/reapply", data={"row_id": "1"})
+    assert "The change to voucher KX7-22Q was applied again." in shown(client, answer.location)
 
 
 def test_the_settings_page_links_to_it_with_the_count(client: Any, waiting: FakeAgent) -> None:
@@ -60,8 +73,8 @@ def test_rows_are_narrowed_down_by_table_and_state(client: Any, waiting: FakeAge
     page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.room")
     assert "room 12 deleted" in page and "voucher 8841" not in page and "1 of 1" in page
     page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    assert "voucher 8842" in page and "voucher 8841" not in page and "Make again" not in page
-    assert "There is no such row" in shown(client, f"{PAGE}?node={PEER_ID}&table=public.none")
+    assert "voucher 8842" in page and "voucher 8841" not in page and "Apply again" not in page
+    assert "No changes match" in shown(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
 def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
@@ -79,7 +92,7 @@ def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
 def test_what_lies_on_a_gateway_that_is_away_is_said_to_be_unknown(client: Any, waiting: FakeAgent) -> None:
     waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     page = shown(client)
-    assert "What lies on gateway-b cannot be shown now: The other gateway does not answer." in page
+    assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
     assert "On gateway-a" in page
 
 
@@ -93,7 +106,7 @@ def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
                                  new_row={"id": "8841", "minutes": "60", "note": None}, shortened=True))
     page = shown(client, f"{PAGE}/row?id=1")
     assert page.index("minutes") < page.index('<th scope="row">id'), "what differs comes first"
-    assert "<td>30</td>" in page and "<td>60</td>" in page and "empty (NULL)" in page and "are shortened here" in page
+    assert ">30</td>" in page and ">60</td>" in page and "empty (NULL)" in page and "are shortened here" in page
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
@@ -123,7 +136,7 @@ def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
 def test_make_again(client: Any, waiting: FakeAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 303 and waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
-    assert "row 1 of the quarantine is in force again" in shown(client, answer.location)
+    assert "1 change was applied again." in shown(client, answer.location)
 
 
 def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: FakeAgent) -> None:
@@ -131,8 +144,8 @@ def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: 
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
     assert answer.status_code == 409 and waiting.quarantine[PEER_ID][0]["state"] == "kept"
-    assert "Now on gateway-a" in page and "<td>60</td>" in page and "<td>90</td>" in page
-    assert "What is on gateway-a now is lost by that" in page and f'name="seen" value="{"5" * 64}"' in page
+    assert "Now on gateway-a" in page and ">60</td>" in page and ">90</td>" in page
+    assert "The current values on gateway-a will be lost" in page and f'name="seen" value="{"5" * 64}"' in page
 
 
 def test_overwriting_needs_a_tick_of_its_own(client: Any, waiting: FakeAgent) -> None:
@@ -193,7 +206,7 @@ HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
 def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, text=f"voucher {HOSTILE}", new_row={"id": "1", "code": HOSTILE}))
+    formed.keep(OWN_ID, kept_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
     formed.conflict_of[1] = DataConflict(f"voucher {HOSTILE} was changed.", kind="changed", wanted={"code": HOSTILE},
                                          present={"code": HOSTILE}, seen="5" * 64)
     formed.verified = compared("public.guest")

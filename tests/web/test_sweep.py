@@ -22,7 +22,7 @@ BATCH = "1" * 32
 def waiting(formed: FakeAgent) -> FakeAgent:
     """Three rows wait on the other gateway; one of another table and rejoin."""
     formed.keep(PEER_ID, kept_row(1), kept_row(2),
-                kept_row(3, table_name="room", text="room 12 deleted 11:03:00 on x", batch=BATCH))
+                kept_row(3, table_name="room", label="12", operation="delete", batch=BATCH))
     return formed
 
 
@@ -54,16 +54,16 @@ def test_it_says_what_it_will_do_first(client: Any, waiting: FakeAgent) -> None:
 
 def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any, waiting: FakeAgent) -> None:
     page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
-    assert "on all of its pages: 2 changes" in page
-    path = page.split('">Discard all of these')[0].rpartition('href="')[2]
+    assert "All pages of this list: 2 changes" in page
+    path = page.split('">Discard all')[0].rpartition('href="')[2]
     page = shown(client, path)
-    assert "Discard 2 changes of the table public.voucher?" in page and 'name="upto" value="3"' in page
+    assert "Discard 2 changes?" in page and "<dd>public.voucher</dd>" in page and 'name="upto" value="3"' in page
     waiting.keep(PEER_ID, kept_row(4))
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
     assert states(waiting) == ["discarded", "discarded", "kept", "kept"]
     page = shown(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
-    assert "Make 1 change of the rejoin at 2030-05-06" in page and f'name="batch" value="{BATCH}"' in page
+    assert "Apply 1 change again?" in page and "<dt>Resync:</dt>" in page and f'name="batch" value="{BATCH}"' in page
     client.post(MANY, data={"action": "reapply", "node": PEER_ID, "batch": BATCH, "upto": "4"})
     assert states(waiting) == ["discarded", "discarded", "reapplied", "kept"]
 
@@ -77,8 +77,8 @@ def test_the_list_is_narrowed_down_to_a_rejoin(client: Any, waiting: FakeAgent) 
 def test_what_was_discarded_can_be_taken_back(client: Any, waiting: FakeAgent) -> None:
     client.post(MANY, data={"action": "discard", "node": PEER_ID, "upto": "3"})
     page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    assert "Take all of these back" in page and "Discard all" not in page and page.count('name="id"') == 3
-    assert "Take it back" in shown(client, f"{PAGE}/row?node={PEER_ID}&id=1")
+    assert "Restore all" in page and "Discard all" not in page and page.count('name="id"') == 3
+    assert "Restore …" in shown(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
     assert states(waiting) == ["discarded", "kept", "discarded"]
 
@@ -87,8 +87,8 @@ def test_what_did_not_fit_is_listed_with_the_reason(client: Any, waiting: FakeAg
     waiting.conflict_of[2] = conflict_of()
     answer = client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"})
     page = shown(client, answer.location)
-    assert "2 changes made again. 1 change did not fit: they still wait." in page
-    assert "The row was changed on the active gateway, too: 1 change" in page and "voucher 8842 created" in page
+    assert "2 changes were applied again. 1 change has a conflict and stays in quarantine." in page
+    assert "The row was also changed on the active gateway: 1 change" in page and "voucher 8842 created" in page
 
 
 def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stopped(
@@ -101,14 +101,15 @@ def test_while_it_is_under_way_the_page_shows_how_far_it_is_and_it_can_be_stoppe
     assert "data-running" in shown(client, f"{MANY}/progress?node={PEER_ID}")
     assert client.post(f"{MANY}/stop", data={"node": PEER_ID}).status_code == 303
     part = shown(client, f"{MANY}/progress?node={PEER_ID}")
-    assert "data-running" not in part and "It was stopped." in part
+    assert "data-running" not in part and "The action was stopped." in part
 
 
 def test_what_ended_it_is_said(client: Any, waiting: FakeAgent) -> None:
     waiting.swept = {**NOT_SWEPT, "action": "reapply", "total": 9, "done": 4, "error": "gateway-b <b> is away.",
                      "ended_at": "2030-05-06T07:08:21+00:00"}
     answer = client.get(f"{PAGE}?node={PEER_ID}")
-    assert "Then it failed: gateway-b &lt;b&gt; is away." in answer.text and "what is done stays done" in answer.text
+    assert "The action then failed: gateway-b &lt;b&gt; is away." in answer.text
+    assert "for the remaining changes" in answer.text
 
 
 def test_only_a_few_rows_are_named(client: Any, formed: FakeAgent) -> None:
@@ -167,12 +168,12 @@ def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
     assert "1 change taken back." in run("database", "restore", "2", "--on", "gateway-b").output
     waiting.conflict_of[2] = conflict_of()
     found = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
-    assert "1 change made again. 1 change did not fit" in found.output
-    assert "The row was changed on the active gateway, too: 1; 2: voucher 8842" in found.output
+    assert "1 change was applied again. 1 change has a conflict" in found.output
+    assert "The row was also changed on the active gateway: 1; 2: voucher 8842" in found.output
     for command in (("reapply",), ("discard",), ("restore",)):
-        assert "No row was chosen" in run("database", *command, code=1).stderr
-    assert "no such row" in run("database", "discard", "--table", "public.none", "--yes", code=1).stderr
-    assert "one row at a time" in run("database", "reapply", "1", "2", "--overwrite", code=1).stderr
+        assert "No change was selected" in run("database", *command, code=1).stderr
+    assert "no such change" in run("database", "discard", "--table", "public.none", "--yes", code=1).stderr
+    assert "one change at a time" in run("database", "reapply", "1", "2", "--overwrite", code=1).stderr
 
 
 def test_the_command_line_waits_and_shows_how_far_it_is(

@@ -25,17 +25,17 @@ def shown(client: Any, path: str = PAGE) -> str:
 
 def test_it_begins_when_it_is_asked_to(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
-    assert "has not been compared yet" in shown(client) and "Compare now" in shown(client)
+    assert "has not been compared since" in shown(client) and "Compare now" in shown(client)
     assert client.post(PAGE).status_code == 303
     page = shown(client)
-    assert "It begins." in page and "data-running" in page and '<meta http-equiv="refresh" content="3">' in page
+    assert "Starting." in page and "data-running" in page and '<meta http-equiv="refresh" content="3">' in page
 
 
 def test_its_progress_is_what_was_told(client: Any, formed: FakeAgent) -> None:
     formed.verified = comparing()
     for path in (PAGE, PAGE + "/progress"):
         page = shown(client, path)
-        assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows of all tables. About 2 s left." in page
+        assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows in total. About 2 s left." in page
         assert 'value="280000" max="360100"' in page and "data-running" in page
     assert "left" not in progress(comparing(left_s=None)).text
 

@@ -180,7 +180,7 @@ def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gatewa
         gateway.tend()
     assert gateway.link.verbs().count("check") == before + 1
     alarm = gateway.alarms()["apply_stopped"]
-    assert alarm["severity"] == "critical" and "gw-b cannot store what comes from gw-a" in alarm["text"]
+    assert alarm["severity"] == "critical" and "gw-b cannot store the changes from gw-a" in alarm["text"]
     gateway.link.checks |= {"findings": [MISSING], "failure": "logical replication target relation is missing"}
     gateway.link.streams = [stream(12)]
     gateway.tend()
@@ -199,7 +199,7 @@ def test_a_worker_that_is_gone_is_no_difference_of_tables(gateway: Gateway) -> N
     gateway.link.streams = [stream(pid=None)]
     gateway.tend(int(GONE_S) + 1)
     alarm = gateway.alarms()["apply_stopped"]
-    assert "gets no changes from gw-a" in alarm["text"] and "PostgreSQL runs on gw-a" in alarm["remedy"]
+    assert "receives no changes from gw-a" in alarm["text"] and "PostgreSQL is running on gw-a" in alarm["remedy"]
 
 
 def test_a_gateway_that_cannot_begin_to_follow_says_why(gateway: Gateway) -> None:
@@ -228,7 +228,7 @@ def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
     assert gateway.side.check() == "2 findings"
     gateway.tend()
     alarm = gateway.alarms()["table_identity"]
-    assert alarm["text"] == "gw-b: a has no key. And 1 more of this kind." and alarm["severity"] == "critical"
+    assert alarm["text"] == "gw-b: a has no key. Similar findings: 1." and alarm["severity"] == "critical"
 
 
 def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gateway) -> None:
@@ -241,9 +241,9 @@ def test_differences_of_the_schema_are_the_passive_gateways_matter(gateway: Gate
 
 
 def test_tables_that_were_made_are_published_and_guarded(gateway: Gateway) -> None:
-    gateway.link.checks |= {"renew": True, "done": ["the guard is put on public.part_2"]}
+    gateway.link.checks |= {"renew": True, "done": ["Write protection was restored on public.part_2"]}
     before = gateway.link.verbs().count("configure")
-    assert gateway.side.check() == "the guard is put on public.part_2"
+    assert gateway.side.check() == "Write protection was restored on public.part_2"
     verb, arguments = gateway.link.asked[-1]
     assert verb == "configure" and gateway.link.verbs().count("configure") == before + 1
     assert arguments["keep_lease"] is True, "whoever may write at this moment may go on"
@@ -257,7 +257,8 @@ def test_a_check_that_failed_is_the_jobs_result(gateway: Gateway) -> None:
 
 @pytest.mark.parametrize(
     ("own", "peer", "says"),
-    [("5.9", "5.10", "Upgrade gw-b:"), ("5.10", "5.9", "Upgrade gw-a:"), ("5.9", "5.9", "Both run firmware 5.9:")],
+    [("5.9", "5.10", "Upgrade gw-b:"), ("5.10", "5.9", "Upgrade gw-a:"),
+     ("5.9", "5.9", "Both gateways run firmware 5.9.")],
 )
 def test_declarations_that_differ_name_tables_and_the_gateway_to_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, peer: str, says: str

@@ -50,9 +50,9 @@ def test_a_copy_that_was_interrupted_is_not_done() -> None:
 
 def test_a_rejoin_is_told_with_its_figures() -> None:
     (one,) = between(look({"step": "rejoins", "under_way": True}), look({"rejoined": REJOINED}))
-    assert one.kind == "rejoined" and one.text == "This gateway follows gw-b again, after 2.4 s"
+    assert one.kind == "rejoined" and one.text == "This gateway replicates from gw-b again, after 2.4 s"
     assert one.evidence == (
-        "3 rows went to quarantine", "1,200 rows were fetched from the other gateway", "the slot was lost"
+        "Rows moved to quarantine: 3", "Rows fetched from the other gateway: 1,200", "the slot was lost"
     )  # fmt: skip
 
 

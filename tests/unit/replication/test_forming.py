@@ -314,10 +314,10 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
     world.a.service.when_shared(lambda: begun.extend(world.a.service.data_jobs()))
     idle = not begun and not any(name in jobs for name in world.a.service.data_jobs())
     assert idle, "nothing is shared: nothing runs"
-    assert "not prepared" in str(jobs["replication: set-up"][1]()) and world.a.service.status()["data"] is None
+    assert "not shared" in str(jobs["replication: set-up"][1]()) and world.a.service.status()["data"] is None
     told = len(world.a.heartbeat.applied)
     prepare(world, "A")
-    assert jobs["replication: set-up"][1]() == "in force"
+    assert jobs["replication: set-up"][1]() == "OK"
     assert databases["A"].shared and "configure" in databases["A"].asked
     assert world.a.heartbeat.applied[told:] == [world.a.heartbeat.membership], "the heartbeat loop is told, once"
     jobs["replication: set-up"][1]()

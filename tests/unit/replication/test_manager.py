@@ -148,7 +148,7 @@ def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_t
         jobs["replication: set-up"][1]()
         assert link.asked == ["stand_by"]
         heartbeat.own_ports = cards
-        assert jobs["put settings in force"][1]() == "in force"
+        assert jobs["put settings in force"][1]() == "OK"
         assert link.asked[1] == "configure" and "forget" not in link.asked
         world.close()
 
@@ -190,7 +190,7 @@ def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
 
 
 @pytest.mark.parametrize(
-    ("confirmed", "took_s", "words"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "in vain for 1.00 s")]
+    ("confirmed", "took_s", "words"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
 )
 def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_write_is(
     side: ReplicationManager, link: Replicator, clock: Clock, confirmed: bool, took_s: float, words: str
@@ -255,7 +255,7 @@ def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
     link.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
     (found,) = side.first_steps()
     assert "no such certificate" in found.text and found.remedy == "Prepare it." and not found.blocking
-    link.following = {"under_way": True, "step": "copies the other gateway's data", "tables": 3}
+    link.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
     assert side.first_steps() == []
 
 

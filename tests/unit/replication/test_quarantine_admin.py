@@ -20,7 +20,8 @@ FOLLOWING = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False,
 COMPARED = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
 ROW = {"id": 1, "text": "voucher 1 created", "batch": "", "source_node": B, "term": 1, "end_lsn": "0/1",
        "committed_at": "", "kept_at": "", "schema_name": "public", "table_name": "voucher", "operation": "insert",
-       "state": "kept", "note": "", "shortened": False, "key": {"id": "1"}, "new_row": {"id": None}, "old_row": None}
+       "state": "kept", "note": "", "shortened": False, "key": {"id": "1"}, "new_row": {"id": None}, "old_row": None,
+       "label": "KX7-22Q"}
 
 ASIDE: dict[str, Any] = {"database": "hsmx", "sets": [{
     "name": "hsmx_cluster_aside", "kept_at": "2030-05-06T07:08:09+00:00", "tables": 2, "rows": 52, "bytes": 32768,
@@ -121,7 +122,7 @@ def test_rows_are_read_where_they_lie(two: Two, asked: str, lies: str) -> None:
     assert two.link[lies].asked[-1][1]["names"] == {A: "gw-a", B: "gw-b"}
     assert two.verbs[asked].quarantine_row(7, lies) == {**ROW, "id": 7}
     assert two.verbs[asked].discard([1, 2], lies) == {"discarded": 2}
-    assert two.events == [(lies, "discarded", "info", "2 changes in quarantine discarded")]
+    assert two.events == [(lies, "discarded", "info", "Quarantined changes discarded: 2")]
 
 
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
@@ -139,7 +140,7 @@ def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(t
     assert within(10, lambda: not verbs.swept(lies)["under_way"])
     assert {verb for verb in two.done(A) if "make" in verb} == {"make_some"} and "make_some" not in two.done(B)
     assert two.link[lies].marked == [1, 2], "the second one fitted in the second pass"
-    assert two.events == [(lies, "reapplied", "info", "2 changes made again on the active gateway", ())]
+    assert two.events == [(lies, "reapplied", "info", "Quarantined changes applied again: 2", ())]
 
 
 @pytest.mark.parametrize("lies", [A, B])
@@ -151,8 +152,8 @@ def test_discarding_of_many_is_recorded_where_they_lie(
     two.verbs[A].sweep("discard", lies, table="public.voucher", upto=5)
     assert within(10, lambda: len(two.events) == 2)
     assert [words[1:4] for words in two.events] == [
-        ("discarded", "info", "Discarding changes in quarantine has begun: 3 of public.voucher"),
-        ("discarded", "info", "3 changes of public.voucher in quarantine discarded")]
+        ("discarded", "info", "Started to discard quarantined changes: 3; table public.voucher"),
+        ("discarded", "info", "Quarantined changes discarded: 3; table public.voucher")]
     assert two.verbs[A].sweep_stop(lies)["done"] == 3
 
 
@@ -162,7 +163,8 @@ def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypa
     two.verbs[B].sweep("reapply", B, upto=5)
     assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
     assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer." and two.link[B].marked == []
-    assert two.events[-1][1:4] == ("reapplied", "warning", "0 changes made again on the active gateway; then it failed")
+    assert two.events[-1][1:4] == ("reapplied", "warning",
+                                   "Quarantined changes applied again: 0; the action then failed")
 
 
 @pytest.mark.parametrize("answer", [{}, {"made": [9], "unfit": []}, {"made": ["1"], "unfit": []},
@@ -187,7 +189,7 @@ def test_the_filter_reaches_the_worker_as_flat_arguments(two: Two, lies: str) ->
 
 
 def test_nothing_is_chosen_by_naming_nothing(two: Two) -> None:
-    with pytest.raises(RequestRefused, match="No row was chosen"):
+    with pytest.raises(RequestRefused, match="No change was selected"):
         two.verbs[A].sweep("discard")
 
 
@@ -196,8 +198,9 @@ def test_an_event_says_which_changes_were_meant_and_why_some_were_left() -> None
     state = {**SWEPT, "action": "reapply", "table": "public.voucher", "batch": "0123456789abcdef", "total": 9,
              "done": 5, "unfit": 2, "stopped": True, "reasons": reasons}
     assert event(state)[2:] == (
-        "5 changes of public.voucher, of the rejoin 01234567 made again on the active gateway; 2 changes did not fit "
-        "and still wait; it was stopped", ("2 times, such as: voucher 7 has a value that another row has",))
+        "Quarantined changes applied again: 5; table public.voucher; resync 01234567; still in quarantine because of "
+        "conflicts: 2; the action was stopped",
+        ("Conflicts: 2, for example: voucher 7 has a value that another row has",))
 
 
 @pytest.mark.parametrize("lies", [A, B])
@@ -205,8 +208,8 @@ def test_what_was_put_aside_is_deleted_where_it_lies_and_recorded(two: Two, lies
     assert two.verbs[A].aside(lies) == {**ASIDE, "node": lies}
     assert two.verbs[A].aside_delete("hsmx_cluster_aside", lies)["rows"] == 52
     assert two.done(lies) == ["aside", "drop_aside"]
-    assert two.events == [(lies, "aside_deleted", "info", "What this gateway had put aside was deleted: 2 tables, "
-                           "52 rows, kept since 2030-05-06T07:08:09+00:00", ("schema hsmx_cluster_aside",))]
+    assert two.events == [(lies, "aside_deleted", "info", "Archived data was deleted on this gateway (tables: 2, "
+                           "rows: 52)", ("schema hsmx_cluster_aside", "Archived on 2030-05-06T07:08:09+00:00"))]
 
 
 def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
@@ -217,10 +220,11 @@ def test_a_conflict_comes_back_whole_and_marks_nothing(two: Two) -> None:
 
 
 def test_overwriting_says_which_row_was_seen(two: Two) -> None:
-    two.verbs[A].reapply(7, True, B, "f" * 64)
+    assert two.verbs[A].reapply(7, True, B, "f" * 64) == {"made": True, "name": "voucher KX7-22Q"}
     (made,) = [arguments for verb, arguments in two.link[A].asked if verb == "make"]
     assert (made["overwrite"], made["seen"]) == (True, "f" * 64)
-    assert "in place of the present one" in two.events[0][3]
+    assert two.events[0][3:] == ("The quarantined change to voucher KX7-22Q was applied again on the active gateway",
+                                 ("The current row was overwritten",))
 
 
 def test_another_gateway_than_the_two_is_refused(two: Two) -> None:

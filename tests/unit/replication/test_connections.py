@@ -1,0 +1,33 @@
+"""Errors of the database driver become translatable sentences."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.sentence import Sentence, keys_in
+
+FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
+
+
+def test_a_server_that_is_not_running(tmp_path: Path) -> None:
+    with pytest.raises(DatabaseFailure) as caught:
+        connect(f"host={tmp_path}")
+    assert caught.value.message.startswith("PostgreSQL cannot be reached: the server is not running or not listening")
+    assert {"PostgreSQL cannot be reached", caught.value.remedy} <= set(keys_in(caught.value.as_dict()))
+
+
+@pytest.mark.parametrize(("error", "text"), [
+    (psycopg.OperationalError(FAILED + "No route to host"), ": the network is unreachable (192.0.2.2)."),
+    (psycopg.errors.ConnectionTimeout("connection timeout expired"), ": the server did not answer in time."),
+    (psycopg.OperationalError("the connection is lost"), ": the connection was closed unexpectedly."),
+    (psycopg.OperationalError(FAILED + "FATAL:  too many clients"), ". PostgreSQL reports: too many clients."),
+    (psycopg.errors.DiskFull("could not extend file"), ". PostgreSQL reports: could not extend file."),
+])  # fmt: skip
+def test_the_cause_is_named(error: psycopg.Error, text: str) -> None:
+    with pytest.raises(DatabaseFailure) as caught, failures(Sentence("It failed")):
+        raise error
+    assert caught.value.message == f"It failed{text}"

@@ -1,0 +1,53 @@
+"""The labels of quarantined rows, and their declaration."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from sqlalchemy import Column, Integer, MetaData, String, Table
+
+from flask_hsmx_cluster.errors import ConfigError
+from flask_hsmx_cluster.replication.declare import read
+from flask_hsmx_cluster.replication.quarantine import label
+from flask_hsmx_cluster.replication.rules import Shared
+from flask_hsmx_cluster.replication.scope import Scope
+
+
+def scope_of(declared: Shared) -> Scope:
+    metadata = MetaData()
+    Table("guest", metadata, Column("id", Integer, primary_key=True), Column("room", String), Column("pin", String))
+    return read(metadata, {"guest": declared}).scope
+
+
+@pytest.mark.parametrize("column", ["password", "PasswordHash", "wifi_psk", "userPIN", "api_key", "reset_code", "pw"])
+def test_secret_columns(column: str) -> None:
+    assert label.is_secret(column)
+
+
+@pytest.mark.parametrize("column", ["code", "key", "passport", "shipping", "keyword", "name"])
+def test_other_columns(column: str) -> None:
+    assert not label.is_secret(column)
+
+
+def test_a_secret_in_the_key_is_left_out() -> None:
+    key: dict[str, str | None] = {"user": "ann", "password": "x"}
+    assert label.choose((), None, key, []) == "ann"
+    assert label.name_of({"table_name": "account", "key": key}) == "account ann"
+
+
+def test_the_newest_values_are_used_and_shortened() -> None:
+    found = label.choose(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
+    assert found == "x" * (label.LONGEST - 1) + "…"
+
+
+def test_a_label_is_neither_compared_nor_sent_to_the_released_version() -> None:
+    plain, labelled = scope_of(Shared()), scope_of(Shared(label=("room",)))
+    assert Scope.from_json(labelled.to_json()).tables[0].label == ("room",)
+    assert labelled.digests() == plain.digests() and labelled.basic().to_json() == plain.basic().to_json()
+
+
+@pytest.mark.parametrize(("columns", "words"), [(("pin",), "secret"), (("floor",), "no column"), ("room", "tuple")])
+def test_an_invalid_label_is_refused(columns: tuple[str, ...], words: str) -> None:
+    with pytest.raises(ConfigError, match=f"label: .*{words}"):
+        scope_of(replace(Shared(), label=columns))
