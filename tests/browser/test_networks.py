@@ -166,7 +166,7 @@ def switch(page: Any, way: str) -> None:
     page.set_checked("#enabled", way == "on")
     looked_at(page, f"pppoe-{way}")
     page.click("button:text-is('Save')")
-    shows(page, "Is switched off" if way == "off" else "Up with 10.60.0.")
+    shows(page, "Disabled" if way == "off" else "Up with 10.60.0.")
 
 
 def fail_over(page: Any) -> None:
@@ -179,7 +179,7 @@ def fail_over(page: Any) -> None:
 
 def told_on_both(page: Any, pair: SimpleNamespace) -> None:
     """Both gateways list the same, and each says whether the connection is up here."""
-    for address, words in ((pair.a, "This gateway is not the active one"), (pair.b, "Up with 10.60.0.")):
+    for address, words in ((pair.a, "This gateway is not active"), (pair.b, "Up with 10.60.0.")):
         if address == pair.b:
             page = logged_in(page.context, address)
         page.goto(address + CLUSTER + "networks")

@@ -65,7 +65,7 @@ def test_dhcp(wires: Lab, server: str, tmp_path: Path) -> None:
         for gateway in wires.gateways:
             finds("served", gateway.namespace, guest_checks.dhcp, "lan0", "10.0.0.1")
         finds("does not name 10.0.0.100", wires.b.namespace, guest_checks.dhcp, "lan0", "10.0.0.100")
-    finds("No such device", wires.a.namespace, guest_checks.dhcp, "lan9", "10.0.0.1")
+    finds("does not exist", wires.a.namespace, guest_checks.dhcp, "lan9", "10.0.0.1")
 
 
 @pytest.mark.parametrize("address", ["10.0.0.1", "fd00:0:0:1::1"])

@@ -102,7 +102,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The write lease ends first, and waiting commits are aborted. Only then is anything changed that would let "
         "them complete.",
         (
-            "replication/test_core.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
+            "replication/test_promotion.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
             f"{_DATA}::test_a_hand_over_refuses_writes_first",
             "lab/test_data.py::test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice",
             f"{_CASES}::test_a_commit_that_waits_when_the_role_goes_is_no_success",
@@ -116,10 +116,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "commits become synchronous. A database that is ahead of its source, or behind its own earlier position, has "
         "diverged. It is compared and resynced, with quarantine.",
         (
-            "replication/test_went_back.py::test_who_went_back_in_time_is_compared_with",
-            "replication/test_went_back.py::test_a_log_that_has_grown_past_what_was_received_hides_nothing",
-            "replication/test_went_back.py::test_a_passive_gateway_that_was_put_back_is_compared",
-            "replication/test_went_back.py::test_a_gateway_that_was_put_back_and_became_active_is_compared_with",
+            "replication/test_timelines.py::test_who_went_back_in_time_is_compared_with",
+            "replication/test_timelines.py::test_a_log_that_has_grown_past_what_was_received_hides_nothing",
+            "replication/test_timelines.py::test_a_passive_gateway_that_was_put_back_is_compared",
+            "replication/test_timelines.py::test_a_gateway_that_was_put_back_and_became_active_is_compared_with",
             "replication/test_rejoin.py::test_a_gateway_that_went_back_in_time_is_compared",
             "lab/test_data_faults.py::test_a_database_that_was_put_back_to_an_earlier_state",
         ),
@@ -246,8 +246,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "the wall clock, so it is restarted if it oversleeps. Every partition is write-protected, a new one as soon as "
         "it is detected.",
         (
-            "replication/test_guard.py::test_a_wall_clock_that_was_stepped_makes_no_lease_longer",
-            "replication/test_guard.py::test_what_was_begun_within_the_lease_is_not_committed_after_it",
+            "replication/test_write_fence.py::test_a_wall_clock_that_was_stepped_makes_no_lease_longer",
+            "replication/test_write_fence.py::test_what_was_begun_within_the_lease_is_not_committed_after_it",
             "replication/test_checks.py::test_a_new_partition_has_no_guard_until_it_is_armed",
             f"{_DATA}::test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_address",
             "simulation/test_simulator.py::test_no_effect_depends_on_the_wall_clock",

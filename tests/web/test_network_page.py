@@ -136,7 +136,7 @@ def test_a_warning_stops_nothing_and_is_told(client: FlaskClient, formed: FakeAg
 def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> None:
     formed.revision = 5
     answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
-    assert answer.status_code == 409 and "Somebody saved other settings" in answer.text and "10.0.0.7" in answer.text
+    assert answer.status_code == 409 and "The settings were changed in the meantime" in answer.text and "10.0.0.7" in answer.text
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
 
 
