@@ -10,6 +10,19 @@ from .sentence import Sentence
 
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
+#: The topic whose page helps with an alarm, by the first words of its key. The longest match counts.
+TOPICS = {word: topic for topic, words in {
+    "links": "path loss mtu hold carrier unseen restart peer arbiter",
+    "settings": "settings reference stale_wait conflict refused stray own_address port link address not_forwarding",
+    "conflict": "settings_conflict",
+    "networks": "missing routes routing advertise other_router enslaved unreachable",
+    "data": "data database degraded stale wal apply not_following not_ready",
+    "coverage": "scopes schema table column",
+    "services": "services service hook hooks check guests standby conntrack",
+    "leave": "replaced terms clone foreign_machine",
+    "quarantine": "quarantine", "files": "files", "pppoe": "pppoe", "notifications": "notify",
+    "firewall": "firewall", "certificates": "certificate", "rehearsal": "rehearsal",
+}.items() for word in words.split()}  # fmt: skip
 
 
 class Alarm(NamedTuple):
@@ -66,3 +79,43 @@ class AlarmRegistry:
         """Return the alarms as the verb ``status`` shows them."""
         return [{**alarm.as_dict(), "since_s": round(self.age_s(key, now), 1)}
                 for key, (alarm, _) in self._raised.items()]  # fmt: skip
+
+
+def topic(key: str) -> str:
+    """Return the topic whose page helps with an alarm; ``events`` if there is none."""
+    words = key.removeprefix("peer_").split("_")
+    return TOPICS.get("_".join(words[:2])) or TOPICS.get(words[0], "events")
+
+
+def by_severity(alarms: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the alarms of a status with the critical ones first."""
+    return sorted(alarms, key=lambda alarm: alarm["severity"] != "critical")
+
+
+def next_step(status: dict[str, Any]) -> str:
+    """Return the one action or topic that helps most now."""
+    node, peer = status["node"], status["peer"]
+    topics = {alarm["key"]: topic(alarm["key"]) for alarm in by_severity(status["alarms"])}
+    critical = [topics[alarm["key"]] for alarm in status["alarms"] if alarm["severity"] == "critical"]
+    if status["cluster"] is None:
+        return "create"
+    if node["role"] == "standalone":
+        return next(iter(topics.values()), "settings")
+    if peer is None:
+        return "pair"
+    if peer["role"] == "unknown":
+        if "stale_wait" in topics or "restart" in topics:
+            return topics.get("stale_wait") or "events"
+        # The virtual IP still answers, or this gateway is cut off itself: the other one is probably alive.
+        return "reconnect" if node["phase"] in ("holding", "waiting") else "replace"
+    steps = {
+        "conflict": status["cluster"]["conflict"],
+        "end_maintenance": node["maintenance_left_s"] is not None,
+        "reconnect": any(path["kind"] == "sync" and path["state"] == "down" for path in status["paths"]),
+        **dict.fromkeys(critical, True),
+    }
+    if step := next((name for name, needed in steps.items() if needed), None):
+        return step
+    if any(gateway["waiting"] for gateway in (status["data"] or {}).get("quarantine", ())):
+        return "quarantine"
+    return "failover" if status["readiness"]["ready"] else next(iter(topics.values()), "events")

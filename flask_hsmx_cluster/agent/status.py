@@ -9,10 +9,12 @@ from typing import Any
 from ..alarms import Alarm
 from ..errors import ClusterError, Replaced
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from ..settings.revisions import Heads
 from ..version import PROTOCOL, __version__
 from .wiring import Agent
+
+_RETRIED = Sentence("The agent retries automatically every few seconds.")
 
 
 class AgentStatus(Agent):
@@ -94,16 +96,17 @@ class AgentStatus(Agent):
         since_s = self._registry.age_s("replaced", now) if isinstance(why, Replaced) else now - self._started_at
         snapshot["node"] |= {
             "since_s": round(since_s, 1),
-            "why": f"its cluster settings are not in force: {why.message}",
+            "why": Sentence("its cluster settings are not in force: %(why)s", why=why.message),
             "phase": "out_of_force",
-            "phase_text": "is in a cluster, but neither serves nor stands by",
+            "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
         }
-        snapshot["readiness"] = {"ready": False, "reasons": ["The cluster settings are not in force on this gateway."]}
+        reason = Sentence("The cluster settings are not in force on this gateway.")
+        snapshot["readiness"] = {"ready": False, "reasons": [reason]}
 
     def _say_unfit(self, snapshot: dict[str, Any]) -> None:
         """Report differing settings as not ready. The heartbeat loop knows only the local settings."""
         if self._revisions.unfit or self._revisions.undelivered:
-            reasons = [*snapshot["readiness"]["reasons"], "The two gateways have different settings."]
+            reasons = [*snapshot["readiness"]["reasons"], Sentence("The two gateways have different settings.")]
             snapshot["readiness"] = {"ready": False, "reasons": reasons}
 
     def _all_alarms(self) -> list[dict[str, Any]]:
@@ -127,35 +130,31 @@ class AgentStatus(Agent):
             yield Alarm("settings_not_in_force", "critical",
                         Sentence("The cluster settings are not in force on this gateway: %(why)s",
                                  why=not_in_force.message),
-                        Sentence("%(remedy)s It is tried again every few seconds by itself.",
-                                 remedy=not_in_force.remedy).strip())  # fmt: skip
+                        joined([not_in_force.remedy, _RETRIED]))  # fmt: skip
         if unfit is not None:
             yield Alarm("settings_unfit", "critical",
-                        Sentence("The two gateways have different settings, since the latest do not fit one of them. "
+                        Sentence("The two gateways have different settings: the latest do not fit one of them. "
                                  "%(why)s", why=unfit.message),
-                        Sentence("%(remedy)s Or change the settings. It is tried again every few seconds by itself.",
-                                 remedy=unfit.remedy).strip())  # fmt: skip
+                        joined([unfit.remedy, Sentence("Or change the settings."), _RETRIED]))  # fmt: skip
         if foreign:
             yield Alarm(
                 "foreign_machine", "critical",
-                "The node store was written on another machine: this gateway stays out of the cluster.",
-                "A copied disk? Join the cluster anew on the copy; the original is not concerned. If only this "
-                "machine's network cards are late, it takes its place as soon as one is there.",
+                Sentence("The node store was written on another machine. This gateway stays out of the cluster."),
+                Sentence("If this disk is a copy, join the cluster again here. The original is not affected. If this "
+                         "machine's network cards are only late, it rejoins automatically when one appears."),
             )  # fmt: skip
         if heads is not None and heads.conflict is not None:
             yield Alarm(
                 "settings_conflict", "warning",
-                "Both gateways were edited while they could not reach each other.",
-                "Choose one of the two settings on the settings page, or see `flask cluster settings`.",
+                Sentence("Both gateways were edited while they could not reach each other."),
+                Sentence("Compare the two versions of the settings and choose one, or run `flask cluster settings`."),
             )  # fmt: skip
         if heads is None and not foreign and self._store.joining() is not None:
             yield Alarm(
                 "joining", "warning",
-                "The other gateway's last answer is missing: it is not sure whether this one has joined.",
-                "It is asked again by itself; see whether it can be reached. If it is gone for good, give up: `flask "
-                "cluster leave --force`, or on the settings page.",
+                Sentence("The other gateway has not confirmed that this gateway has joined."),
+                Sentence("The agent retries automatically. Check that the other gateway is reachable. If it is gone "
+                         "for good, choose “Cancel joining” or run `flask cluster leave --force`."),
             )  # fmt: skip
         if undelivered is not None:
-            yield Alarm("settings_undelivered", "critical", undelivered.message,
-                        Sentence("%(remedy)s It is tried again every few seconds by itself.",
-                                 remedy=undelivered.remedy).strip())  # fmt: skip
+            yield Alarm("settings_undelivered", "critical", undelivered.message, joined([undelivered.remedy, _RETRIED]))

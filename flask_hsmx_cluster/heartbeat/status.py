@@ -10,7 +10,7 @@ from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from .datagram import DropReason
 
 if TYPE_CHECKING:
@@ -24,49 +24,50 @@ CLONE_SHOWN_S = 600.0
 #: Delay before unreplicated writes raise an alarm, s. The peer may just be restarting.
 DEGRADED_ALARM_S = 5.0
 
+NO_CLUSTER = Sentence("This gateway is not in a cluster.")
 PHASE_WORDS = {
-    Phase.LISTENING: "has just started and listens before it may take over",
-    Phase.FOLLOWING: "stands by and hears the active gateway",
-    Phase.SUSPECTING: "hears nothing and asks on every path",
-    Phase.HOLDING: "hears no heartbeats, but the other gateway's address still answers",
-    Phase.WAITING: "hears nothing, but cannot tell whether the other gateway is gone",
-    Phase.LEADING: "holds the virtual IPs and serves",
+    Phase.LISTENING: Sentence("This gateway has just started. It does not take over during its start-up delay."),
+    Phase.FOLLOWING: Sentence("This gateway is passive and receives heartbeats from the active gateway."),
+    Phase.SUSPECTING: Sentence("This gateway receives no heartbeats and is probing every link."),
+    Phase.HOLDING: Sentence("This gateway receives no heartbeats, but the virtual IP is still in use."),
+    Phase.WAITING: Sentence("This gateway receives no heartbeats and cannot tell whether the other gateway is down."),
+    Phase.LEADING: Sentence("This gateway holds the virtual IPs and serves guests."),
 }
-
 
 ARBITER_WORDS = {
-    ArbiterUse.NONE: "not at all",
-    ArbiterUse.ASKED: "not required",
-    ArbiterUse.REQUIRED: "required",
+    ArbiterUse.NONE: Sentence("not used"),
+    ArbiterUse.ASKED: Sentence("not required"),
+    ArbiterUse.REQUIRED: Sentence("required"),
 }
+
+LINK_WORDS = {
+    "sync": Sentence("the sync link"), "backup": Sentence("the backup link"), "service": Sentence("the service link"),
+}  # fmt: skip
 
 
 def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
     """Yield the alarm conditions that hold now."""
     core = runtime.core
     if now - runtime.clone_at < CLONE_SHOWN_S:
-        alive = core.clone_near()
         yield Alarm(
             "clone", "critical",
-            "Another machine with this gateway's identity is alive: this gateway takes nothing over while it is heard."
-            if alive
-            else "Another machine uses this gateway's identity.",
-            "Was this disk copied? Run `flask cluster leave --force` on the copy and join it anew.",
+            Sentence("Another machine with this gateway's identity is running. This gateway does not take over "
+                     "until it stops.")
+            if core.clone_near()
+            else Sentence("Another machine uses this gateway's identity."),
+            Sentence("If this disk was copied, run `flask cluster leave --force` on the copy and join it again."),
         )
     if core.terms.used_up():
-        yield Alarm(
-            "terms", "critical",
-            "The numbers of reigns are used up: no fail-over is possible any more.",
-            "Take both gateways out of the cluster and form it anew: the numbers begin anew then.",
-        )
+        yield Alarm("terms", "critical", Sentence("Failover is disabled: the term counter is exhausted."),
+                    Sentence("Leave the cluster on both gateways, then create it again."))
     away = core.restart.peer_away() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.peer_fresh()
     if away:
         yield Alarm(
             "restart", "warning",
-            Sentence("%(peer)s's agent is being restarted: it is waited for.", peer=core.plan.peer_name),
-            "Nothing needs to be done: if it is not back in time, this gateway takes over."
+            Sentence("The agent of %(peer)s is restarting.", peer=core.plan.peer_name),
+            Sentence("No action is needed. If it is not back in time, this gateway takes over.")
             if core.role is Role.PASSIVE
-            else "Nothing needs to be done. Until it is back, a fail-over is not possible.",
+            else Sentence("No action is needed. A failover is not possible until it is back."),
         )
     elif core.plan.peer:
         yield from _path_alarms(runtime, now)
@@ -74,68 +75,66 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
             yield Alarm(f"conflict_{name}", "critical",
-                        Sentence("Another device (%(conflict_mac)s) uses a virtual IP on %(name)s.",
-                                 conflict_mac=port.conflict_mac.hex(":"), name=name),
-                        "Find the device with this MAC and give it another address.")
+                        Sentence("Another device (%(mac)s) uses a virtual IP on %(name)s.",
+                                 mac=port.conflict_mac.hex(":"), name=name),
+                        Sentence("Find the device with this MAC address and give it another IP address."))
         if not port.carrier and name not in runtime.missing:
-            yield Alarm(f"carrier_{name}", "critical", Sentence("Port %(name)s has no cable or carrier.", name=name),
-                        "Check its cable.")
+            yield Alarm(f"carrier_{name}", "critical", Sentence("Interface %(name)s has no carrier.", name=name),
+                        Sentence("Check its cable and switch port."))
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
-            yield Alarm(
-                f"unseen_{name}", "critical",
-                Sentence("The virtual IP is not seen on %(name)s by the other gateway.", name=name),
-                "Check the switch and the VLAN of this gateway's port.",
-            )
+            yield Alarm(f"unseen_{name}", "critical",
+                        Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
+                        Sentence("Check the switch port and the VLAN of this interface."))
     for name in runtime.missing:
         yield Alarm(f"missing_{name}", "critical",
-                    Sentence("This gateway has no port %(name)s: its networks and IP aliases are not there while this "
-                             "one is active.", name=name),
-                    "Make the port on this gateway, under the same name as on the other one.")
+                    Sentence("This gateway has no interface %(name)s. Its networks and IP aliases are unavailable "
+                             "while this gateway is active.", name=name),
+                    Sentence("Create the interface on this gateway, with the same name as on the other gateway."))
     yield from runtime.advertiser.alarms(now)
     if refused := runtime.lease.refused:
         device, address = min(refused)
-        more = Sentence(" and %(count)s more", count=len(refused) - 1) if len(refused) > 1 else ""
+        if len(refused) > 1:
+            named: str = Sentence("%(address)s and %(count)s more", address=address, count=len(refused) - 1)
+        else:
+            named = address
         yield Alarm("refused", "critical",
-                    Sentence("This gateway's kernel refuses %(address)s%(more)s: %(why)s.",
-                             address=address, more=more, why=refused[device, address].why),
-                    "Look on both gateways whether IPv6, for example, is turned off on a port.")
+                    Sentence("This gateway's kernel refuses %(address)s: %(why)s.",
+                             address=named, why=refused[device, address].why),
+                    Sentence("Check the interface on both gateways. For example, IPv6 may be disabled on it."))
     if stray := runtime.reconciler.lasting_stray(now):
         yield Alarm("stray", "critical",
-                    Sentence("Something on this gateway sets the shared address %(stray)s again and again: both "
-                             "gateways may answer.", stray=stray),
-                    "Take the address out of this gateway's own network settings and scripts.")
+                    Sentence("Another program on this gateway keeps adding the shared address %(stray)s. Both "
+                             "gateways may answer on it.", stray=stray),
+                    Sentence("Remove the address from this gateway's own network settings and scripts."))
     if runtime.lease.route_problem and core.role is Role.ACTIVE:
         yield Alarm("routes", "critical",
-                    Sentence("Shared routes: %(route_problem)s.", route_problem=runtime.lease.route_problem),
-                    "Look at their routers' addresses.")
+                    Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
+                    Sentence("Check the router address of each route."))
     if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
-        yield Alarm(
-            "reference", "warning",
-            "No reference address answers.",
-            "Check the upstream router and the reference addresses in the advanced settings.",
-        )
+        yield Alarm("reference", "warning", Sentence("No reference address answers."),
+                    Sentence("Check the upstream router and the reference addresses in the advanced settings."))
     if Cause(CauseKind.DISK) in core.health.causes:
-        yield Alarm("disk", "warning", "The disk is nearly full.", "Free some space on this gateway.")
+        yield Alarm("disk", "warning", Sentence("The disk is nearly full."),
+                    Sentence("Free some space on this gateway."))
     if Cause(CauseKind.DATABASE) in core.health.causes:
-        yield Alarm("database", "critical", "The database does not answer.", "Check PostgreSQL on this gateway.")
+        yield Alarm("database", "critical", Sentence("The database does not answer."),
+                    Sentence("Check PostgreSQL on this gateway."))
     yield from _data_alarms(runtime, now)
     yield from _stale_alarms(core, known)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
-        yield Alarm(
-            "hold", "critical",
-            Sentence("This gateway %(core)s.", core=_phase_text(core)),
-            "Check the cables between the two gateways; nothing needs to be switched by hand.",
-        )
+        yield Alarm("hold", "critical", _phase_text(core),
+                    Sentence("Check the cables between the gateways. No manual failover is needed."))
 
 
 def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
     peer, fresh = core.peer, core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
         yield Alarm("arbiter_differs", "warning",
-                    Sentence("The two gateways use the arbiter differently: %(arbiter_words)s here, "
-                             "%(other_arbiter_words)s on %(peer)s.", arbiter_words=ARBITER_WORDS[core.arbiter.use],
-                             other_arbiter_words=ARBITER_WORDS[peer.arbiter], peer=core.plan.peer_name),
-                    "Set HSMX_CLUSTER_ARBITER on both gateways or on neither, and HSMX_CLUSTER_ARBITER_REQUIRED alike.")
+                    Sentence("The two gateways use the arbiter differently: %(here)s here, %(there)s on %(peer)s.",
+                             here=ARBITER_WORDS[core.arbiter.use], there=ARBITER_WORDS[peer.arbiter],
+                             peer=core.plan.peer_name),
+                    Sentence("Give HSMX_CLUSTER_ARBITER and HSMX_CLUSTER_ARBITER_REQUIRED the same values on both "
+                             "gateways."))
 
 
 def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
@@ -143,9 +142,9 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
         yield Alarm("peer", "critical",
-                    Sentence("%(peer)s is not heard on any path: a fail-over is not possible.",
+                    Sentence("%(peer)s is unreachable on every link. A failover is not possible.",
                              peer=core.plan.peer_name),
-                    Sentence("Check whether %(peer)s is powered on and its agent runs, then its cables.",
+                    Sentence("Check that %(peer)s is powered on and its agent is running. Then check its cables.",
                              peer=core.plan.peer_name))
         return
     most_s = core.plan.timing.path_down_s
@@ -154,16 +153,17 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     for name in down:
         yield Alarm(
             f"path_{name}", "warning",
-            Sentence("No heartbeats over %(name)s; the other paths work.", name=name),
-            Sentence("Check the cable of port %(port)s on both gateways.", port=core.paths[name].path.port),
+            Sentence("No heartbeats arrive over %(link)s. The other links work.", link=LINK_WORDS.get(name, name)),
+            Sentence("Check the cable of interface %(port)s on both gateways.", port=core.paths[name].path.port),
         )
     for name, path in core.paths.items():
         loss = path.loss_percent(core.plan.timing.interval_s)
         if name not in down and loss > LOSS_ALARM_PERCENT:
             yield Alarm(
                 f"loss_{name}", "warning",
-                Sentence("%(loss)s %% of the heartbeats over %(name)s are lost.", loss=f"{loss:.0f}", name=name),
-                "Check cable and switch port.",
+                Sentence("%(loss)s %% of the heartbeats over %(link)s are lost.",
+                         loss=f"{loss:.0f}", link=LINK_WORDS.get(name, name)),
+                Sentence("Check the cable and the switch port."),
             )
 
 
@@ -176,30 +176,27 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         yield Alarm("degraded", "critical",
                     Sentence("Writes are confirmed by this gateway only: %(peer)s does not have them yet.",
                              peer=core.plan.peer_name),
-                    Sentence("Nothing, if %(peer)s is just coming back: this ends by itself. Else open the cluster "
-                             "settings of %(peer)s and look at its data.", peer=core.plan.peer_name))
+                    Sentence("This ends automatically when %(peer)s is back and has caught up. If it lasts, check "
+                             "Data on the status page of %(peer)s.", peer=core.plan.peer_name))
 
 
 def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
-    peer = core.plan.peer_name
-    since = known.in_step_at[:16].replace("T", " ")
-    older = Sentence("older than %(since)s UTC",
-                     since=since) if since else Sentence("older than that of %(peer)s", peer=peer)
+    peer, since = core.plan.peer_name, known.in_step_at[:16].replace("T", " ")
+    age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
     if core.passive.waits_for_data():
-        wait_s = core.plan.timing.stale_wait_s
         yield Alarm(
             "stale_wait", "critical",
-            Sentence("This gateway has started alone and does not serve yet: its data may be %(older)s.", older=older),
-            f"Switch {peer} on. "
-            + ("Else allow this gateway to serve, in the advanced settings." if wait_s == NEVER else
-               "If it stays away, this gateway serves by itself."),
+            joined([Sentence("This gateway started alone and does not serve yet: %(peer)s may have newer data.",
+                             peer=peer), age]),
+            Sentence("Switch %(peer)s on, or allow this gateway to serve in the advanced settings.", peer=peer)
+            if core.plan.timing.stale_wait_s == NEVER
+            else Sentence("Switch %(peer)s on. If it stays off, this gateway takes over automatically.", peer=peer),
         )  # fmt: skip
     elif core.role is Role.ACTIVE and core.behind:
         yield Alarm("stale", "critical",
-                    Sentence("This gateway serves, but its data may be %(older)s: %(peer)s may have written on.",
-                             older=older, peer=peer),
-                    Sentence("Switch %(peer)s on: what it alone has is then kept in quarantine, and can be made again "
-                             "here.", peer=peer))
+                    joined([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
+                    Sentence("Switch %(peer)s on. Its unreplicated writes then go to quarantine, where you can apply "
+                             "them again.", peer=peer))
 
 
 def degraded_since(core: Core) -> float | None:
@@ -233,7 +230,7 @@ def snapshot(
                 "why": "not in a cluster",
                 "term": 0,
                 "phase": "standalone",
-                "phase_text": "is not in a cluster",
+                "phase_text": NO_CLUSTER,
                 "maintenance_left_s": None,
                 "health": [],
             },
@@ -242,7 +239,7 @@ def snapshot(
             "virtual_ips": [],
             "router_advertisements": [],
             "alarms": [],
-            "readiness": {"ready": False, "reasons": ["This gateway is not in a cluster."]},
+            "readiness": {"ready": False, "reasons": [NO_CLUSTER]},
             "preference": None,
             "data": {"synchronous": False, "wants_synchronous": True, "degraded_since_s": None, "follower": None,
                      "stale": None},
@@ -306,6 +303,7 @@ def _peer(core: Core, now: float) -> dict[str, Any] | None:
         "health": _health(beat.causes, core) if beat and fresh else [],
         "maintenance": bool(beat and fresh and beat.maintenance),
         "revision": beat.revision if beat else 0,
+        "term": beat.term.counter if beat else 0,
     }
 
 
@@ -314,7 +312,7 @@ def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> dict[str, Any
     state = _state(core, path, now)
     why = ""
     if state == "down":
-        why = (udp.problem if udp else "") or "nothing is heard"
+        why = (udp.problem if udp else "") or Sentence("no heartbeats arrive")
     return {
         "name": path.path.name,
         "kind": path.path.kind,
@@ -333,25 +331,26 @@ def _virtual_ip(runtime: NodeRuntime, vip: Any, now: float) -> dict[str, Any]:
     core = runtime.core
     held = core.role is Role.ACTIVE and core.renewed_at is not None
     refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
+    reading, text = _reading(core, core.ports[vip.port], held, now)
     if held and (why := refusals.get(str(vip.address.ip))):
-        held, reading, text = False, "refused", f"this gateway's kernel refuses it: {why}"
-    else:
-        reading, text = _reading(core, core.ports[vip.port], held, now)
+        held, reading, text = False, "refused", Sentence("this gateway's kernel refuses it: %(why)s", why=why)
     return {"address": str(vip.address), "port": vip.port, "held": held, "reading": reading, "text": text}
 
 
 def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
     if port.conflict(now):
-        return "conflict", f"another device ({port.conflict_mac.hex(':')}) uses it too"
+        return "conflict", Sentence("another device (%(mac)s) uses it too", mac=port.conflict_mac.hex(":"))
+    no_carrier, peer = Sentence("%(port)s has no carrier", port=port.port), core.plan.peer_name
     if held:
-        return ("held", "held by this gateway") if port.carrier else ("no_carrier", f"{port.port} has no carrier")
+        return ("held", Sentence("held by this gateway")) if port.carrier else ("no_carrier", no_carrier)
     reading = port.reading(now - 1.5, not core.peer_was_active, core.peer_at)
-    refuses = core.peer is not None and REFUSED in core.peer.causes
     words = {
-        "no_carrier": f"{port.port} has no carrier",
-        "answered": f"answers from {core.plan.peer_name}" + (", unless its kernel refuses this one" if refuses else ""),
-        "silent": "does not answer",
-        "blind": "cannot be told: nothing has been seen on this port yet that would make silence a proof",
+        "no_carrier": no_carrier,
+        "answered": Sentence("answers from %(peer)s, unless its kernel refuses this address", peer=peer)
+        if core.peer is not None and REFUSED in core.peer.causes
+        else Sentence("answers from %(peer)s", peer=peer),
+        "silent": Sentence("does not answer"),
+        "blind": Sentence("unknown: no traffic has been seen on this interface yet"),
     }
     return reading.value, words[reading.value]
 
@@ -379,21 +378,18 @@ def _stale(core: Core, known: DataFreshness, now: float) -> dict[str, Any] | Non
 
 
 def _phase_text(core: Core) -> str:
+    peer, arbiter = core.plan.peer_name, core.arbiter
     if core.passive.waits_for_data():
-        return Sentence("has started alone and waits for %(peer)s, whose data may be newer", peer=core.plan.peer_name)
-    if core.phase is Phase.WAITING and core.arbiter.word is ArbiterReply.DENIED:
-        return Sentence("hears nothing, and does not serve because the arbiter lets %(peer)s serve",
-                        peer=core.plan.peer_name)
-    if (
-        core.phase is Phase.WAITING
-        and core.arbiter.use is ArbiterUse.REQUIRED
-        and core.arbiter.word is ArbiterReply.SILENT
-    ):
-        return "hears nothing, and does not serve because the arbiter, which is required, does not answer"
+        return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
+    if core.phase is Phase.WAITING and arbiter.word is ArbiterReply.DENIED:
+        return Sentence("This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s "
+                        "serve.", peer=peer)
+    if core.phase is Phase.WAITING and arbiter.use is ArbiterUse.REQUIRED and arbiter.word is ArbiterReply.SILENT:
+        return Sentence("This gateway receives no heartbeats. It stays passive because the arbiter, which is "
+                        "required, does not answer.")
     if core.phase is Phase.HOLDING and core.restart.peer_away():
-        left_s = core.restart.peer_until - core.now
-        return Sentence("waits up to %(seconds)s s for %(peer)s, whose agent is being restarted",
-                        seconds=f"{left_s:.0f}", peer=core.plan.peer_name)
+        return Sentence("This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
+                        seconds=f"{core.restart.peer_until - core.now:.0f}", peer=peer)
     return PHASE_WORDS[core.phase]
 
 
@@ -414,26 +410,28 @@ def _preference(core: Core) -> dict[str, Any] | None:
 
 
 def _readiness(core: Core, now: float) -> dict[str, Any]:
-    """Would a fail-over work now?"""
+    """Return whether a failover would work now."""
     reasons: list[str] = []
+    peer = core.plan.peer_name
     if not core.plan.peer:
-        reasons.append("There is no other gateway in the cluster yet.")
+        reasons.append(Sentence("There is no other gateway in the cluster yet."))
     elif core.peer is None or core.peer_at is None or now - core.peer_at > core.plan.timing.path_down_s:
-        reasons.append(f"{core.plan.peer_name} is not heard.")
+        reasons.append(Sentence("%(peer)s is unreachable.", peer=peer))
     else:
-        mine, theirs = frozenset(core.health.causes), core.peer.causes
-        passive_causes = theirs if core.role is Role.ACTIVE else mine
+        active = core.role is Role.ACTIVE
         if core.peer.maintenance or core.maintenance:
-            reasons.append("One gateway is in maintenance.")
+            reasons.append(Sentence("One gateway is in maintenance."))
         if core.peer.listening or core.phase is Phase.LISTENING:
-            reasons.append("One gateway has just started and still listens.")
-        if passive_causes:
-            reasons.append(f"The passive gateway is not healthy: {tables.in_words(passive_causes, core.plan)}.")
+            reasons.append(Sentence("One gateway is still in its start-up delay."))
+        if causes := core.peer.causes if active else frozenset(core.health.causes):
+            faults = tables.in_words(causes, core.plan)
+            reasons.append(Sentence("%(peer)s is not healthy: %(faults)s.", peer=peer, faults=faults) if active
+                           else Sentence("This gateway is not healthy: %(faults)s.", faults=faults))
         if core.clone_near():
-            reasons.append("Another machine uses this gateway's identity.")
+            reasons.append(Sentence("Another machine uses this gateway's identity."))
         if core.role is core.peer.role:
-            reasons.append("The roles are not settled.")
+            reasons.append(Sentence("The roles are not settled."))
         waits = core.plan.data and core.plan.synchronous
-        if waits and not (core.data.synchronous if core.role is Role.ACTIVE else core.peer_synchronous):
-            reasons.append("Writes are not confirmed by both gateways at present.")
+        if waits and not (core.data.synchronous if active else core.peer_synchronous):
+            reasons.append(Sentence("Writes are not confirmed by both gateways at present."))
     return {"ready": not reasons, "reasons": reasons}
