@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import click
 
+from .. import alarms
 from ..arbiter import text as arbiter_words
 from ..errors import Finding, RequestRefused
 from ..extension import state
@@ -166,32 +167,35 @@ def status(as_json: bool) -> None:
     found = call("status")
     if as_json:
         return print_json(found)
-    here = found["node"]
-    say(f"{here['name']}: {words.role(here['role'])}. {words.because(found)}".rstrip())
-    for line in filter(None, (words.headline(found), words.other(found), words.preference_status(found))):
+    say(f"{words.headline(found)}.")
+    for line in filter(None, (words.since(found), " ".join(words.details(found)), words.preference_status(found))):
         say(line)
+    say(f"This gateway: {found['node']['name']} ({found['node']['role']})")
     if found["cluster"] is not None:
         _print_cluster(found)
     print_data(data_words.describe(found))
     print_files(files_words.describe(found))
     print_services(services_words.describe(found))
-    for alarm in found["alarms"]:
+    for alarm in alarms.by_severity(found["alarms"]):
         say(f"{'✕' if alarm['severity'] == 'critical' else '!'} {alarm['text']} {alarm['remedy']}".rstrip())
     if notice := words.notice(found):
         say(notice)
+    if (step := alarms.next_step(found)) != "failover":
+        say(f"Next step: {words.step(step, found).removesuffix(' …')}")
+    return None
 
 
 def _print_cluster(found: Json) -> None:
     ready = found["readiness"]
-    say(_("Would a fail-over work now?") + " " + " ".join(
-        [_("Yes.") if ready["ready"] else _("No."), *ready["reasons"]]))
+    say(" ".join(["Would a failover work now?", "Yes." if ready["ready"] else "No.", *ready["reasons"]]))
+    for fault in words.faults(found):
+        say(f"✕ {fault}")
     for vip in found["virtual_ips"]:
         say(f"  {vip['address']} on {vip['port']}: {vip['text'] or words.reading(vip['reading'])}")
     for path in found["paths"]:
         details = ", ".join(filter(None, (
-            _("heard %(time)s ago", time=words.milliseconds(path["heard_ms"])),
-            _("round trip %(time)s", time=words.milliseconds(path["rtt_ms"])),
-            _("loss %(n)s %%", n=f"{path['loss_percent']:.0f}"), path["why"])))
+            f"last heartbeat {words.milliseconds(path['heard_ms'])} ago",
+            f"round trip {words.milliseconds(path['rtt_ms'])}", f"loss {path['loss_percent']:.0f} %", path["why"])))
         say(f"  {path['name']}: {words.path_state(path['state'])} ({details})")
     if (arbiter := arbiter_words.describe(found)) is not None:
         say(f"{arbiter.sign} {arbiter.name}: {arbiter.text}")

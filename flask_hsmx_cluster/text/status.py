@@ -6,38 +6,41 @@ The functions only format the agent's answers; they decide nothing.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from ..sentence import Sentence
 from ..settings.model import STALE_WAIT_S
+from ..translate import format_time, ngettext, number
 from ..translate import gettext as _
-from ..translate import ngettext
 
 #: Control characters, line separators, bidirectional controls and lone surrogates.
 _UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 #: The notice about unreplicated data, by whether the database and files are shared.
 NOTICES = {
-    (False, False): "Only the addresses are shared. Guests, vouchers and files are not replicated.",
-    (True, False): "The database is shared. Files are not replicated.",
-    (False, True): "Files are shared. The database, with guests and vouchers, is not replicated.",
+    (False, False): Sentence("Only the addresses are shared. Guests, vouchers and files are not replicated."),
+    (True, False): Sentence("The database is shared. Files are not replicated."),
+    (False, True): Sentence("Files are shared. The database, with guests and vouchers, is not replicated."),
     (True, True): "",
 }
 #: The note on the coverage report of a host without PostgreSQL.
-NOT_POSTGRESQL = "The database is not PostgreSQL, so that nothing of it is replicated. This is what would be shared."
+NOT_POSTGRESQL = Sentence("The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL "
+                          "would share.")
 #: Symbol and label for each sharing mode of a table or field.
 SHARED = {
-    "shared": ("⇄", "shared"),
-    "bulk": ("⇢", "bulk: shared, may lag"),
-    "local": ("⌂", "local: each gateway has its own"),
-    "mirrored": ("⇋", "mirrored: own and other swapped"),
-    "computed": ("=", "computed"),
+    "shared": ("⇄", Sentence("shared")),
+    "bulk": ("⇢", Sentence("bulk: shared, may lag")),
+    "local": ("⌂", Sentence("local: each gateway has its own")),
+    "mirrored": ("⇋", Sentence("swapped: own and other change places")),
+    "computed": ("=", Sentence("computed")),
 }
 #: Description of each router advertisement mode.
 _ADVERTISEMENT_MODES = {
-    "": "none are sent",
-    "slaac": "guests make their own addresses",
-    "stateless-dhcp": "guests make their own addresses, and ask DHCPv6 for the rest",
-    "dhcp": "guests ask DHCPv6 for their addresses",
+    "": Sentence("none are sent"),
+    "slaac": Sentence("guests make their own addresses"),
+    "stateless-dhcp": Sentence("guests make their own addresses, and ask DHCPv6 for the rest"),
+    "dhcp": Sentence("guests ask DHCPv6 for their addresses"),
 }
 
 
@@ -53,8 +56,9 @@ def shared(kind: str) -> str:
 
 def table_count(counts: Mapping[str, int]) -> str:
     """Return how many tables are shared: ``9 shared, 1 bulk, 7 local; 2 of them not declared``."""
-    text = _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
-    return text + (_("; %(not_declared)s of them not declared", **counts) if counts["not_declared"] else "")
+    if counts["not_declared"]:
+        return _("%(shared)s shared, %(bulk)s bulk, %(local)s local; %(not_declared)s of them not declared", **counts)
+    return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
 
 
 def duration(seconds: float | None) -> str:
@@ -82,7 +86,7 @@ def milliseconds(value: float | None) -> str:
     if value is None:
         return "–"
     if value < 10:
-        return f"{value:.1f} ms"
+        return f"{number(value, 1)} ms"
     return f"{value:.0f} ms" if value < 1000 else duration(value / 1000)
 
 
@@ -93,7 +97,7 @@ def size(count: int) -> str:
         if value < 1024:
             break
         value, unit = value / 1024, larger
-    return f"{value:.0f} {unit}" if value >= 10 or unit == "B" else f"{value:.1f} {unit}"
+    return f"{value:.0f} {unit}" if value >= 10 or unit == "B" else f"{number(value, 1)} {unit}"
 
 
 def notice(status: dict[str, Any]) -> str:
@@ -122,116 +126,152 @@ def bare(address: str) -> str:
 def role(name: str) -> str:
     """Return the word for a role."""
     return {
-        "active": _("Active"), "passive": _("Standing by"), "standalone": _("Alone"), "unknown": _("Not heard"),
+        "active": _("Active"), "passive": _("Passive"), "standalone": _("Standalone"), "unknown": _("Unreachable"),
     }.get(name, name)
 
 
+def active(status: dict[str, Any]) -> dict[str, Any] | None:
+    """Return id, name, ``since_s`` and ``why`` of the active gateway; None if none is known to be active."""
+    if "active" in status:
+        return status["active"] or None
+    # The web app was upgraded, and the agent is not restarted yet.
+    found = (gateway for gateway in (status["node"], status["peer"]) if gateway and gateway["role"] == "active")
+    return next(({"since_s": None, "why": "", **gateway} for gateway in found), None)
+
+
 def headline(status: dict[str, Any]) -> str:
-    """Return the one sentence that says what this gateway does."""
-    here, peer, shared = status["node"], status["peer"], addresses(status)
+    """Return which gateway serves. Both gateways say the same while they reach each other."""
+    here, peer = status["node"], status["peer"]
     if status["cluster"] is None:
-        return _("This gateway works alone: it is not in a cluster.")
-    if here["role"] == "active":
-        answers = join([bare(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"])
-        return (_("This gateway is active: it answers on %(addresses)s.", addresses=answers) if answers
-                else _("This gateway is active, but answers on no address."))
-    if here["role"] == "passive" and peer is not None and peer["role"] == "active":
-        return _("This gateway stands by. %(peer)s is active: it answers on %(addresses)s.",
-                 peer=peer["name"], addresses=shared)
-    if here["role"] == "passive":
-        return _("This gateway stands by and does not answer on %(addresses)s.", addresses=shared)
+        return _("This gateway is not in a cluster")
     if here["role"] == "standalone":
-        return _("This gateway is in a cluster, but its settings are not in force here.")
-    return _("This gateway is in a cluster, but has no role yet.")
+        return _("The cluster settings are not in force on this gateway")
+    if peer is not None and here["role"] == peer["role"] == "active":
+        return _("Both gateways are active (split-brain)")
+    if serving := active(status):
+        return _("%(name)s is active", name=serving["name"])
+    if peer is None or peer["role"] != "unknown":
+        return _("No gateway is active")
+    if any(vip["reading"] == "answered" for vip in status["virtual_ips"]):
+        return _("%(name)s is unreachable, but the virtual IP still answers", name=peer["name"])
+    return _("%(name)s is unreachable, and this gateway is passive", name=peer["name"])
 
 
-def other(status: dict[str, Any]) -> str:
-    """Return the sentence about the other gateway; empty outside a cluster."""
-    peer = status["peer"]
+def since(status: dict[str, Any], show_time: Callable[[float], str] = format_time) -> str:
+    """Return since when and why the active gateway serves; empty if that is not known."""
+    serving = active(status)
+    if serving is None or serving["since_s"] is None:
+        return ""
+    when, age = show_time(time.time() - serving["since_s"]), duration(serving["since_s"])
+    if not serving["why"]:
+        return _("Since %(when)s (%(age)s).", when=when, age=age)
+    return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=visible(_(serving["why"])))
+
+
+def details(status: dict[str, Any]) -> list[str]:
+    """Return the sentences below the headline: where the active gateway answers, and the state of the other one."""
     if status["cluster"] is None:
+        return []
+    usual = status["node"]["phase"] in ("leading", "following")
+    return list(filter(None, (_answers(status), _other(status), "" if usual else _(status["node"]["phase_text"]))))
+
+
+def _answers(status: dict[str, Any]) -> str:
+    if not (serving := active(status)):
         return ""
-    if peer is None and status["node"]["role"] == "standalone":
-        return ""
+    answering = join([bare(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"])
+    if not answering:
+        return _("%(name)s answers on no virtual IP.", name=serving["name"])
+    return _("%(name)s answers on %(addresses)s.", name=serving["name"], addresses=answering)
+
+
+def _other(status: dict[str, Any]) -> str:
+    here, peer = status["node"], status["peer"]
     if peer is None:
-        return _("The other gateway has not joined yet: nothing stands by.")
+        return "" if here["role"] == "standalone" else _("The other gateway has not joined yet.")
+    if here["role"] == peer["role"] == "active":
+        return _("%(name)s reports that it is active too.", name=peer["name"])
     if peer["role"] == "unknown":
-        return _("The other one, %(peer)s, is not heard.", peer=peer["name"])
-    if peer["maintenance"]:
-        return _("The other one, %(peer)s, is in maintenance and does not take over.", peer=peer["name"])
-    if status["node"]["role"] == "active" and peer["role"] == "active":
-        return _("The other one, %(peer)s, says that it is active too.", peer=peer["name"])
-    if status["node"]["role"] == "active":
-        return _("The other one, %(peer)s, stands by.", peer=peer["name"])
-    if peer["role"] == "active":
-        return _("If it fails, this gateway takes over by itself.") if status["readiness"]["ready"] else ""
-    return _("The other one, %(peer)s, stands by too.", peer=peer["name"])
+        return _("%(name)s is unreachable.", name=peer["name"]) if here["role"] == "active" else ""
+    other, maintenance = (peer, peer["maintenance"]) if peer["role"] != "active" else (here, here["maintenance_left_s"])
+    if maintenance:
+        return _("%(name)s is in maintenance and does not take over.", name=other["name"])
+    return _("%(name)s is passive.", name=other["name"])
 
 
-def because(status: dict[str, Any]) -> str:
-    """Return since when and why this gateway has its role; empty outside a cluster."""
-    here = status["node"]
-    if status["cluster"] is None:
-        return ""
-    time, why = duration(here["since_s"]), here["why"].rstrip(".")
-    if why == "has just started":
-        text = _("For %(time)s, since it started.", time=time)
-    else:
-        text = _("For %(time)s: %(why)s.", time=time, why=why) if why else _("For %(time)s.", time=time)
-    if here["phase"] in ("leading", "following"):
-        return text
-    return f"{text} {_('It %(does)s.', does=here['phase_text'].rstrip('.'))}"
+def faults(status: dict[str, Any]) -> list[str]:
+    """Return the health faults of both gateways that the answer about a failover does not name already."""
+    named = " ".join(status["readiness"]["reasons"])
+    return [_("%(name)s: %(fault)s", name=gateway["name"], fault=_(item["text"]))
+            for gateway in filter(None, (status["node"], status["peer"])) for item in gateway["health"]
+            if gateway["role"] == "active" or item["text"] not in named]  # fmt: skip
+
+
+def step(name: str, status: dict[str, Any]) -> str:
+    """Return the label of a next step, or of an alarm's topic; see :mod:`..alarms`."""
+    return {
+        "create": _("Create a cluster"), "pair": _("Show a pairing code"), "failover": _("Fail over …"),
+        "replace": _("Replace %(name)s …", name=status["peer"]["name"] if status["peer"] else ""),
+        "reconnect": _("Reconnect the sync cable"), "end_maintenance": _("End maintenance …"),
+        "leave": _("Leave the cluster …"), "links": _("Check the links"), "settings": _("Open the settings"),
+        "conflict": _("Compare the settings"), "networks": _("Open IP aliases and networks"),
+        "data": _("Check the replication"), "coverage": _("Check the shared tables"),
+        "services": _("Check the services"), "quarantine": _("Open quarantine"), "files": _("Check the files"),
+        "pppoe": _("Check the PPPoE connections"), "notifications": _("Check the notifications"),
+        "firewall": _("Check the firewall rules"), "certificates": _("Open certificates and upgrades"),
+        "rehearsal": _("Open the rehearsal"), "events": _("Show the events"),
+    }[name]
 
 
 def path_state(state: str) -> str:
     """Return the word for a path's state."""
-    return {"up": _("works"), "down": _("cut"), "unknown": _("not known")}.get(state, state)
+    return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
 
 
 def reading(name: str) -> str:
     """Return the label for a virtual IP's probe result."""
     return {
-        "held": _("held here"), "answered": _("the other gateway answers"), "silent": _("nobody answers"),
-        "blind": _("cannot be told from here"), "no_carrier": _("no cable"),
-        "conflict": _("somebody else answers"), "refused": _("refused by this gateway's kernel"),
+        "held": _("held by this gateway"), "answered": _("the other gateway answers"), "silent": _("does not answer"),
+        "blind": _("unknown"), "no_carrier": _("no carrier"),
+        "conflict": _("another device answers"), "refused": _("refused by this gateway's kernel"),
     }.get(name, name)
 
 
 def event_kind(kind: str) -> str:
     """Return the label of an event kind; for an unknown kind it is derived from the key."""
     known = {
-        "active": _("Became active"), "passive": _("Became passive"), "both_active": _("Both were active"),
-        "double": _("Address held twice"), "hold": _("Hold"), "hold_ended": _("End of a hold"), "wait": _("Wait"),
-        "handover_failed": _("Failed hand-over"), "late": _("Late agent"), "stall": _("Stall"),
-        "peer_lost": _("Other gateway lost"), "peer_back": _("Other gateway back"),
-        "peer_stopped": _("Other gateway stopped"), "maintenance": _("Maintenance"), "conflict": _("Address conflict"),
-        "data_late": _("Late database"), "data_not_writable": _("Database not writable"),
-        "data_stale": _("Data may be older"), "degraded": _("Writes confirmed by one gateway"),
-        "synchronous": _("Writes confirmed by both"), "copy_begun": _("First copy begun"),
-        "copy_done": _("First copy complete"), "follow_failed": _("Data not followed"), "rejoined": _("Caught up"),
-        "quarantined": _("Quarantine"), "reapplied": _("Made again from quarantine"),
-        "discarded": _("Discarded from quarantine"), "restored": _("Taken back into quarantine"),
-        "aside_deleted": _("Deleted what was put aside"), "files_aside": _("Files kept aside"),
-        "files_allowed": _("Deletions of files allowed"), "verified": _("Data compared: equal"),
-        "verify_differs": _("Data compared: differs"), "verify_failed": _("Data not compared"),
-        "replaced": _("Other gateway replaced"), "was_replaced": _("Replaced by another gateway"),
-        "services_late": _("Late services"),
-        "pppoe_up": _("PPPoE connected"), "pppoe_down": _("PPPoE ended"), "pppoe_command": _("PPPoE: an operator"),
+        "active": _("Became active"), "passive": _("Became passive"), "double": _("Address held twice"),
+        "both_active": _("Both were active (split-brain)"), "hold": _("Holding: address still in use"),
+        "hold_ended": _("Holding ended"), "wait": _("Waiting to take over"), "handover_failed": _("Failover failed"),
+        "late": _("Agent delayed"), "stall": _("Agent stalled"), "peer_lost": _("Other gateway unreachable"),
+        "peer_back": _("Other gateway back"), "peer_stopped": _("Other gateway stopped"),
+        "maintenance": _("Maintenance"), "conflict": _("Address conflict"), "data_late": _("Database delayed"),
+        "data_not_writable": _("Database not writable"), "data_stale": _("Data may be outdated"),
+        "degraded": _("Writes confirmed by one gateway"), "synchronous": _("Writes confirmed by both"),
+        "copy_begun": _("First copy started"), "copy_done": _("First copy complete"),
+        "follow_failed": _("Replication failed"), "rejoined": _("Resync complete"), "quarantined": _("Quarantine"),
+        "reapplied": _("Applied again from quarantine"), "discarded": _("Discarded from quarantine"),
+        "restored": _("Restored to quarantine"), "aside_deleted": _("Archived data deleted"),
+        "files_aside": _("Files archived"), "files_allowed": _("File deletions approved"),
+        "verified": _("Data compared: equal"), "verify_differs": _("Data compared: differs"),
+        "verify_failed": _("Data not compared"), "replaced": _("Other gateway replaced"),
+        "was_replaced": _("Replaced by another gateway"), "services_late": _("Services delayed"),
+        "pppoe_up": _("PPPoE connected"), "pppoe_down": _("PPPoE disconnected"), "pppoe_command": _("PPPoE command"),
         "clone": _("Copied identity"), "clone_alive": _("Copied identity"), "foreign_machine": _("Copied identity"),
         "created": _("Cluster created"), "joined": _("Joined"), "left": _("Left"),
         "pairing_attempt": _("Failed pairing"), "settings": _("Settings"), "settings_pending": _("Settings"),
-        "settings_refused": _("Settings"), "settings_conflict": _("Conflict of settings"),
+        "settings_refused": _("Settings"), "settings_conflict": _("Settings conflict"),
         "applied": _("Settings in force"), "apply_failed": _("Settings not in force"),
-        "restore_failed": _("Settings not in force"), "mended": _("Address mended"),
+        "restore_failed": _("Settings not in force"), "mended": _("Address restored"),
         "own_addresses": _("Own addresses changed"), "own_addresses_restored": _("Own addresses set again"),
-        "own_addresses_failed": _("Own addresses not set"),
-        "mend_failed": _("Address not mended"), "release_failed": _("Address not released"),
-        "renew_failed": _("Lease not renewed"), "clock_step": _("Clock set"), "term_not_on_disk": _("Disk"),
-        "terms_not_reserved": _("Disk"),
-        "reign_not_remembered": _("Memory"), "reign_not_forgotten": _("Memory"), "certificate": _("New certificate"),
-        "restart": _("Agent restart"), "peer_restarts": _("Agent restart"), "restart_refused": _("No agent restart"),
-        "terms_used_up": _("No numbers left"), "store_repaired": _("Memory begun anew"),
-        "data_not_kept": _("Writes refused for a moment"),
-        "renewal_begun": _("Renewal begun"), "renewal_ended": _("Renewal ended"),
+        "own_addresses_failed": _("Own addresses not set"), "mend_failed": _("Address not restored"),
+        "release_failed": _("Address not released"), "renew_failed": _("Lease not renewed"),
+        "clock_step": _("Clock set"), "term_not_on_disk": _("Disk error"), "terms_not_reserved": _("Disk error"),
+        "reign_not_remembered": _("Shared memory error"), "reign_not_forgotten": _("Shared memory error"),
+        "certificate": _("New certificate"), "restart": _("Agent restart"), "peer_restarts": _("Agent restart"),
+        "restart_refused": _("Agent restart refused"), "terms_used_up": _("Term counter exhausted"),
+        "store_repaired": _("Node store recreated"), "data_not_kept": _("Writes refused for a moment"),
+        "renewal_begun": _("Renewal started"), "renewal_ended": _("Renewal ended"),
     }.get(kind)
     if known is not None:
         return known
@@ -259,31 +299,36 @@ def _alarm_subject(key: str) -> str:
         "peer": _("other gateway"), "clone": _("copied identity"), "reference": _("reference addresses"),
         "disk": _("disk"), "database": _("database"), "hold": _("no heartbeats"), "refused": _("refused addresses"),
         "restart": _("the other gateway's agent restarts"),
-        "stale": _("data may be older"), "stale_wait": _("waits: data may be older"),
+        "stale": _("data may be outdated"), "stale_wait": _("waiting: data may be outdated"),
         "degraded": _("writes confirmed by one gateway only"), "wal_kept": _("WAL kept for the other gateway"),
-        "apply_stopped": _("changes that cannot be stored"), "not_following": _("the other gateway is not followed"),
+        "apply_stopped": _("changes that cannot be stored"), "not_following": _("replication stopped"),
         "scopes_differ": _("what is shared"), "data_problem": _("database"), "database_disk": _("disk"),
     }.get(key, key.replace("_", " "))
 
 
 def unprobed(count: int) -> str:
     """Return the warning about new addresses that were saved without a conflict probe."""
-    return _("%(n)s of the new addresses were not looked for on the network: there are too many at once. If another "
-             "machine has one of them, an alarm will say so.", n=count)
+    return _("%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
+             "alarm appears if another device uses one of them.", n=count)
+
+
+def failed_over(answer: dict[str, Any]) -> str:
+    """Return the confirmation of a failover."""
+    return _("%(name)s is active now. It took %(time)s.", name=answer["to"], time=milliseconds(answer["took_ms"]))
 
 
 def failover_plan(status: dict[str, Any]) -> list[str]:
-    """Return what a fail-over will do, step by step, before it is done."""
+    """Return what a failover will do, step by step, before it is done."""
     peer, shared = status["peer"], addresses(status)
     if peer is None:
         return [_("Nothing: no other gateway has joined this cluster.")]
     here = status["node"]["name"]
     giver, taker = (here, peer["name"]) if status["node"]["role"] == "active" else (peer["name"], here)
     return [
-        _("%(giver)s gives up %(addresses)s and stands by.", giver=giver, addresses=shared),
-        _("%(taker)s takes %(addresses)s over and becomes active.", taker=taker, addresses=shared),
-        _("Guests notice a pause of a few milliseconds, if anything."),
-        _("It stays that way: nothing moves back by itself."),
+        _("%(giver)s releases %(addresses)s and becomes passive.", giver=giver, addresses=shared),
+        _("%(taker)s takes over %(addresses)s and becomes active.", taker=taker, addresses=shared),
+        _("Guests notice a pause of a few milliseconds at most."),
+        _("The cluster does not fail back automatically."),
     ]
 
 
@@ -291,51 +336,49 @@ def maintenance_plan(status: dict[str, Any]) -> list[str]:
     """Return what switching maintenance on will do."""
     steps = []
     if status["node"]["role"] == "active" and status["peer"] is not None:
-        steps.append(_("This gateway hands %(addresses)s over to %(peer)s first.",
-                      addresses=addresses(status), peer=status["peer"]["name"]))
+        steps.append(_("%(peer)s takes over %(addresses)s first.",
+                       addresses=addresses(status), peer=status["peer"]["name"]))
     return [
         *steps,
-        _("Until maintenance ends, this gateway does not take over. If the other one fails, guests are offline."),
-        _("It ends by itself after the time you choose, even after a restart."),
+        _("This gateway does not take over until maintenance ends. If the other gateway fails, guests are offline."),
+        _("Maintenance ends automatically after the time you choose, even after a restart."),
     ]
 
 
 def left(status: dict[str, Any], peer_informed: bool) -> str:
     """Return the message after leaving; ``status`` is from before."""
     if status["cluster"] is None:
-        return _("This gateway no longer waits to join. If the other one shows it as its second gateway, choose "
-                 "“Replace” there.")
-    text = _("This gateway has left the cluster.")
+        return _("Joining is cancelled. If the other gateway lists this one as a member, choose “Replace” there.")
     if status["peer"] is None or peer_informed:
-        return text
-    unaware = _("%(peer)s does not know yet: choose “Replace” there, or leave there too.", peer=status["peer"]["name"])
-    return f"{text} {unaware}"
+        return _("This gateway has left the cluster.")
+    return _("This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave there "
+             "too.", peer=status["peer"]["name"])
 
 
 def leave_plan(status: dict[str, Any]) -> list[str]:
     """Return what leaving the cluster will do."""
     peer = status["peer"]
     if status["node"]["role"] == "standalone":
-        return [_("This gateway does not serve now: nothing changes for guests."),
+        return [_("This gateway does not serve now, so nothing changes for guests."),
                 _("Its cluster settings are removed.")]
     if peer is None:
         return [
-            _("This gateway gives up %(addresses)s. Nobody answers there any more.", addresses=addresses(status)),
+            _("This gateway releases %(addresses)s. No gateway answers there any more.", addresses=addresses(status)),
             _("Its cluster settings are removed."),
         ]
     if peer["role"] == "unknown":
         return [
-            _("%(peer)s is not heard. If it is off, nobody answers on %(addresses)s any more.",
+            _("%(peer)s is unreachable. If it is off, no gateway answers on %(addresses)s any more.",
               peer=peer["name"], addresses=addresses(status)),
-            _("If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`): this gateway forgets "
-              "it and goes on serving.", peer=peer["name"]),
+            _("If %(peer)s is gone for good, choose “Replace” instead (`flask cluster replace`). This gateway then "
+              "keeps serving.", peer=peer["name"]),
             _("The cluster settings and the cluster's key are removed from this gateway."),
         ]
     return [
-        _("%(peer)s goes on alone with %(addresses)s; if this gateway is active, it hands over first.",
+        _("%(peer)s continues alone with %(addresses)s. If this gateway is active, it fails over first.",
           peer=peer["name"], addresses=addresses(status)),
         _("The cluster settings and the cluster's key are removed from this gateway."),
-        _("From then on nothing stands by for %(peer)s. To come back, join again with a new code.",
+        _("No gateway can take over from %(peer)s afterwards. To return, join again with a new pairing code.",
           peer=peer["name"]),
     ]
 
@@ -344,16 +387,16 @@ def replace_plan(status: dict[str, Any]) -> list[str]:
     """Return what replacing the other gateway will do."""
     peer = status["peer"]["name"]
     return [
-        _("This gateway forgets %(peer)s, and the cluster gets a new key: %(peer)s cannot come back by itself.",
-          peer=peer),
-        _("Be sure that %(peer)s is dead, and does not serve guests at this moment behind a broken cable. If it does, "
-          "replace nothing: mend the cable.", peer=peer),
-        _("If %(peer)s is switched on again, it is told that it was replaced, and stays out. Press “Replace” on one "
-          "gateway only: two that have replaced each other both answer on one address.", peer=peer),
-        _("This gateway keeps its settings, the virtual IPs and the data, and goes on serving alone."),
-        _("What only %(peer)s had is gone with it.", peer=peer),
-        _("You are shown a pairing code. On the new machine choose “Join a cluster” and enter it; its data is then "
-          "copied from here."),
+        _("%(peer)s is removed from the cluster, and the cluster gets a new key. %(peer)s cannot return "
+          "automatically.", peer=peer),
+        _("Make sure that %(peer)s is dead. If it still serves guests behind a broken cable, repair the cable "
+          "instead.", peer=peer),
+        _("If %(peer)s is switched on again, it learns that it was replaced and stays out. Press “Replace” on one "
+          "gateway only: if each replaces the other, both answer on the virtual IP.", peer=peer),
+        _("This gateway keeps its settings, the virtual IPs and the data, and serves alone."),
+        _("Data that only %(peer)s had is lost.", peer=peer),
+        _("You get a pairing code. On the new machine, choose “Join a cluster” and enter the code. The data is then "
+          "copied from this gateway."),
     ]
 
 
@@ -361,10 +404,10 @@ def rows(settings: dict[str, Any]) -> dict[str, str]:
     """Return settings as labelled lines, for the CLI and for comparing two revisions."""
     names = {node["node_id"]: node["name"] for node in settings["nodes"]}
     lines: dict[str, str] = {}
-    for number, vip in enumerate(settings["virtual_ips"], 1):
-        ticks = [text for key, text in (("off_subnet", _("outside the port's subnet")),
+    for index, vip in enumerate(settings["virtual_ips"], 1):
+        ticks = [text for key, text in (("off_subnet", _("outside the interface's subnet")),
                                         ("virtual_mac", _("virtual MAC"))) if vip.get(key)]
-        lines[_("Virtual IP %(n)s", n=number)] = ", ".join(
+        lines[_("Virtual IP %(n)s", n=index)] = ", ".join(
             [_("%(address)s on %(port)s", address=vip["address"], port=vip["port"]), *ticks])
     for link in settings["links"]:
         for node_id, end in link["ends"].items():
@@ -391,11 +434,11 @@ def rows(settings: dict[str, Any]) -> dict[str, str]:
     advanced = settings["advanced"]
     lines |= {
         _("Heartbeat interval"): f"{advanced['heartbeat_ms']} ms",
-        _("Ping pongs"): str(advanced["ping_pongs"]),
+        _("Failed probes before failover"): str(advanced["ping_pongs"]),
         _("Lease"): f"{advanced['lease_s']} s",
-        _("Boot hold"): f"{advanced['boot_hold_s']} s",
+        _("Start-up delay"): f"{advanced['boot_hold_s']} s",
         _("Announcement refresh"): f"{advanced['announce_refresh_s']} s",
-        _("Wait with older data"): stale_wait(advanced.get("stale_wait_s", STALE_WAIT_S[1])),
+        _("Extra wait if data may be outdated"): stale_wait(advanced.get("stale_wait_s", STALE_WAIT_S[1])),
         _("References"): ", ".join(advanced["references"]) or _("none"),
     }
     return lines
@@ -403,7 +446,7 @@ def rows(settings: dict[str, Any]) -> dict[str, str]:
 
 def stale_wait(seconds: int | None) -> str:
     """Return how long a gateway that starts alone waits if its data may be older."""
-    return _("does not serve by itself") if seconds is None else duration(seconds) if seconds else _("none")
+    return _("never takes over automatically") if seconds is None else duration(seconds) if seconds else _("none")
 
 
 def _aliases(settings: dict[str, Any]) -> dict[str, str]:
@@ -415,7 +458,7 @@ def _aliases(settings: dict[str, Any]) -> dict[str, str]:
 
 def link_name(kind: str) -> str:
     """Return the label of a link kind."""
-    return {"sync": _("Synchronisation"), "backup": _("Backup"), "service": _("Service network")}.get(kind, kind)
+    return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Service link")}.get(kind, kind)
 
 
 def apart(held: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -442,14 +485,14 @@ def preference_status(status: dict[str, Any]) -> str:
     if found is None:
         return ""
     if not found["name"]:
-        return _("This gateway is the preferred one: when it is well for %(time)s, it takes over again.",
+        return _("This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
                  time=duration(found["delay_s"])) if status["node"]["role"] == "passive" else ""
     if found["left_s"] is not None:
         return _("%(name)s is the preferred gateway: it takes over again in %(time)s.",
                  name=found["name"], time=duration(found["left_s"]))
     if found["why"]:
         return _("%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
-                 name=found["name"], why=found["why"])
+                 name=found["name"], why=_(found["why"]))
     return ""
 
 
@@ -472,16 +515,14 @@ def take_over_plan(status: dict[str, Any]) -> list[str]:
     peer, shared = status["peer"]["name"], addresses(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
-        _("%(peer)s is not heard, but its address still answers: most likely it still serves guests.", peer=peer)
+        _("%(peer)s is unreachable, but the virtual IP still answers. It probably still serves guests.", peer=peer)
         if answers
-        else _("%(peer)s is not heard. From here nobody can tell whether it still serves guests.", peer=peer),
-        _("This gateway takes %(addresses)s now, and does not wait for %(peer)s.", addresses=shared, peer=peer),
-        _("If %(peer)s is alive, both answer on the same address: connections break, and guests are served by one or "
-          "the other by chance.", peer=peer),
-        _("What is written on both meanwhile does not fit together: when they hear each other again, the changes of "
-          "one of them go to quarantine, for you to look at."),
-        _("Before you do this, switch %(peer)s off, or pull its cable to the guests. Then nothing of this can happen.",
-          peer=peer),
+        else _("%(peer)s is unreachable. This gateway cannot tell whether it still serves guests.", peer=peer),
+        _("This gateway takes over %(addresses)s now, without waiting for %(peer)s.", addresses=shared, peer=peer),
+        _("If %(peer)s is alive, both answer on the same address (split-brain). Connections break, and guests reach "
+          "either gateway at random.", peer=peer),
+        _("Both gateways then accept writes. When they reach each other again, the writes of one go to quarantine."),
+        _("To be safe, first switch %(peer)s off or pull its cable to the guests.", peer=peer),
     ]
 
 
@@ -496,10 +537,10 @@ def state(port: Mapping[str, Any] | None) -> str:
     :param port: an entry of the status's ``router_advertisements``; None if this gateway lacks the port.
     """
     if port is None:
-        return _("this gateway does not have the port")
+        return _("this gateway does not have the interface")
     if port["problem"]:
-        return _("not sent: %(why)s", why=port["problem"])
+        return _("not sent: %(why)s", why=_(port["problem"]))
     if port["last_s"] is None:
-        return _("sent by the active gateway, which this one is not")
+        return _("sent by the active gateway")
     return _("sent for %(since)s, the last one %(last)s ago",
              since=duration(port["since_s"]), last=duration(port["last_s"]))

@@ -17,21 +17,26 @@ SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 
 
 def diagram(status: dict[str, Any]) -> dict[str, Any]:
-    """Return boxes, cables and the service network for the template ``parts/diagram.html``."""
+    """Return gateways, links, addresses and the guests' network for the template ``parts/diagram.html``."""
     here, peer, paths = status["node"], status["peer"], status["paths"]
-    mine, theirs = _holders(status)
     network = [path for path in paths if path["kind"] in ("service", "ethernet")]
     across = _together(network) if network else _seen(status["virtual_ips"])
     # A silent peer says nothing about the network: use the state of the virtual IPs instead.
     silent = across == "down" and peer is not None and peer["role"] == "unknown"
+    # By name, so that both gateways draw the same picture.
+    swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (here["name"].casefold(), here["id"])
+    own_side, other_side = ("right", "left") if swapped else ("left", "right")
+    holders = ((own_side, _held(status)), (other_side, _held_by_peer(status)))
     return {
-        "here": _box(here["name"], here["role"], here["health"], here["maintenance_left_s"] is not None, mine),
-        "peer": None if peer is None else _box(
-            peer["name"], peer["role"], peer["health"], peer["maintenance"], theirs),
-        "cables": [_cable(kind, [path for path in paths if path["kind"] == kind]) for kind in ("sync", "backup")],
+        "here": _box(here, here["maintenance_left_s"] is not None) | {"side": own_side},
+        "peer": peer and _box(peer, peer["maintenance"]) | {"side": other_side},
+        "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
+        "cables": [{"name": words.link_name(kind), "state": _together(of_kind)} for kind in ("sync", "backup")
+                   if (of_kind := [path for path in paths if path["kind"] == kind])],
         "network": {
             "state": _seen(status["virtual_ips"]) if silent else across,
-            "peer_state": across,
+            "peer_state": "down" if peer is not None and peer["role"] == "unknown" and not _held_by_peer(status)
+            else across,
             "ports": ", ".join(sorted({vip["port"] for vip in status["virtual_ips"]})),
         },
         "signs": SIGNS,
@@ -40,49 +45,36 @@ def diagram(status: dict[str, Any]) -> dict[str, Any]:
 
 def describe(status: dict[str, Any]) -> str:
     """Return the diagram's text alternative."""
-    drawn = diagram(status)
-    parts = [words.headline(status), words.other(status)]
-    parts += [f"{cable['name']}: {words.path_state(cable['state'])}." for cable in drawn["cables"] if cable["present"]]
-    return " ".join(part for part in parts if part)
+    links = [f"{cable['name']}: {words.path_state(cable['state'])}." for cable in diagram(status)["cables"]]
+    return " ".join([*words.details(status), *links]) or words.headline(status)
 
 
-def _holders(status: dict[str, Any]) -> tuple[list[str], list[str]]:
-    """Return the virtual IPs held by this gateway, and those held by the peer."""
-    mine = [words.bare(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
-    theirs = [words.bare(vip["address"]) for vip in status["virtual_ips"]
-              if not vip["held"] and vip["reading"] == "answered"]
-    return mine, theirs
+def _held(status: dict[str, Any]) -> list[str]:
+    return [words.bare(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
 
 
-def _box(name: str, role: str, health: Sequence[Any], maintenance: bool, addresses: list[str]) -> dict[str, Any]:
+def _held_by_peer(status: dict[str, Any]) -> list[str]:
+    claims = status["peer"] is not None and status["peer"]["role"] == "active"
+    return [words.bare(vip["address"]) for vip in status["virtual_ips"]
+            if claims or (not vip["held"] and vip["reading"] == "answered")]  # fmt: skip
+
+
+def _box(gateway: dict[str, Any], maintenance: bool) -> dict[str, Any]:
+    name, role = gateway["name"], gateway["role"]
     if maintenance:
         condition, text = "unknown", _("maintenance")
     elif role == "unknown":
-        condition, text = "unknown", _("not heard")
+        condition, text = "down", _("no heartbeats")
     elif role == "standalone":
         condition, text = "unknown", _("not in force")
-    elif health:
-        condition, text = "down", ngettext("1 problem", "%(n)s problems", len(health))
+    elif gateway["health"]:
+        condition, text = "down", ngettext("1 problem", "%(n)s problems", len(gateway["health"]))
     else:
         condition, text = "up", _("healthy")
     return {
         "name": name if len(name) <= _NAME_MAX else name[: _NAME_MAX - 1] + "…",
-        "full_name": name, "role": role, "role_text": words.role(role),
-        "condition": condition, "condition_text": text, "addresses": addresses,
+        "full_name": name, "role": role, "role_text": words.role(role), "condition": condition, "condition_text": text,
     }
-
-
-def _cable(kind: str, paths: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    name = {"sync": _("Sync cable"), "backup": _("Backup cable")}[kind]
-    state = _together(paths)
-    if not paths:
-        note = _("not configured")
-    elif state == "up":
-        rtt = paths[0]["rtt_ms"]
-        note = _("works") if rtt is None else words.milliseconds(rtt)
-    else:
-        note = words.path_state(state)
-    return {"kind": kind, "name": name, "state": state, "present": bool(paths), "note": note}
 
 
 def _together(paths: Sequence[dict[str, Any]]) -> str:

@@ -19,6 +19,25 @@ class Link(NamedTuple):
     current: str = ""
 
 
+#: Where the topics of alarms and the next steps lead, unless a page has their name.
+_PLACES: dict[str, tuple[str, dict[str, Any]]] = {
+    **{name: ("index", {"_anchor": "hsmx-paths"}) for name in ("links", "reconnect")},
+    **{name: ("index", {"_anchor": f"hsmx-{name}"}) for name in ("data", "services")},
+    **{name: (f"{name}_page", {}) for name in ("create", "failover", "replace", "leave", "conflict")},
+    "settings": ("index", {"tab": "settings"}), "certificates": ("renewal", {}),
+    "end_maintenance": ("maintenance_page", {}),
+}  # fmt: skip
+
+
+def place(topic: str, status: dict[str, Any]) -> str:
+    """Return the address of the page for an alarm's topic or a next step."""
+    view, values = _PLACES.get(topic, (topic, {}))
+    if topic == "quarantine":
+        waiting = (gateway["node"] for gateway in (status["data"] or {}).get("quarantine", ()) if gateway["waiting"])
+        values = {"node": next(waiting, None)}
+    return url_for(f".{view}", **values)
+
+
 def is_settings_tab() -> bool:
     """Return whether the main page shows its form: on request, and whenever the form is shown again."""
     return request.args.get("tab") == "settings" or "read_back" in request.args or request.endpoint == _named("save")

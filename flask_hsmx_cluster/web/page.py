@@ -7,6 +7,7 @@ from typing import Any, Literal
 from flask import Response, flash, get_flashed_messages, jsonify, render_template, request
 from werkzeug.wrappers import Response as BaseResponse
 
+from .. import alarms
 from ..arbiter import text as arbiter_words
 from ..errors import ClusterError, RequestRefused
 from ..extension import state
@@ -16,9 +17,9 @@ from ..replication import text as data_words
 from ..services import text as services_words
 from ..text import status as words
 from ..translate import gettext as _
-from . import forms
+from . import forms, live
 from .diagram import describe, diagram
-from .navigation import is_settings_tab, navigation
+from .navigation import is_settings_tab, navigation, place
 
 #: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
 FLASH = "hsmx-cluster"
@@ -52,8 +53,8 @@ def demand(form: Any) -> None:
     """Validate a form that has only a button. Raise if its CSRF token is missing or expired."""
     if not form.validate_on_submit():
         raise RequestRefused(
-            _("Nothing was done: the page was open for too long, or the request came from elsewhere."),
-            _("Go back, and press the button again."),
+            _("Nothing was done: the page was open for too long, or the request came from another site."),
+            _("Go back and press the button again."),
         )
 
 
@@ -65,7 +66,9 @@ def status_context(status: dict[str, Any]) -> dict[str, Any]:
         "preference": words.preference_status(status), "files": files_words.describe(status),
         "renewal": renewal_words.summary(status["renewal"]),
         "arbiter": arbiter_words.describe(status),
-        "may": state().allows("administer"),
+        "active": words.active(status), "next_step": alarms.next_step(status), "place": place,
+        "alarms": [{**alarm, "topic": alarms.topic(alarm["key"])} for alarm in alarms.by_severity(status["alarms"])],
+        "ticking": live.ticking, "may": state().allows("administer"),
         "may_take_over": (possible := words.may_take_over(status)),
         "take_over_plan": words.take_over_plan(status) if possible else [],
     }
@@ -74,13 +77,31 @@ def status_context(status: dict[str, Any]) -> dict[str, Any]:
 def page(template: str, /, **context: Any) -> str:
     """Render a template with the context that all pages have."""
     if context.setdefault("status", None):
-        context = {**status_context(context["status"]), **context}
+        context = {**status_context(context["status"]), "hsmx_version": live.version(context["status"]), **context}
     context.setdefault("may", state().allows("administer"))
     context.setdefault("actions", _action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
-    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed]
-    context |= {"hsmx_navigation": navigation(context["status"]), "settings_tab": is_settings_tab()}
+    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _moved()
+    context |= {
+        "hsmx_navigation": navigation(context["status"]), "settings_tab": is_settings_tab(), "ticking": live.ticking,
+    }  # fmt: skip
     return render_template(f"hsmx_cluster/{template}.html", **context)
+
+
+def _moved() -> list[tuple[str, str]]:
+    """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
+    if not (former := request.args.get("moved_from")):
+        return []
+    try:
+        serving = words.active(call("status"))
+    except ClusterError:
+        return []
+    if serving is None:
+        return []
+    if serving["id"] != former:
+        return [("ok", _("%(name)s is active now.", name=serving["name"]))]
+    return [("warn", _("%(name)s is still active: no failover has happened. Try again from this gateway's own "
+                       "address to see why.", name=serving["name"]))]
 
 
 def show_message(text: str, severity: Severity = "ok") -> None:

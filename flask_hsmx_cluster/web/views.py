@@ -2,29 +2,37 @@
 
 from __future__ import annotations
 
+import gzip
+import time
 from typing import Any
 
-from flask import Blueprint, Response, flash, jsonify, make_response, redirect, render_template, request, url_for
+from flask import Blueprint, Response, current_app, jsonify, make_response, redirect, render_template, request, url_for
 
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
 from ..extension import state
+from ..sentence import joined
 from ..settings import fields, rules
 from ..settings import model as settings
 from ..settings.web import preflight
 from ..text import status as words
 from ..translate import gettext as _
-from . import forms
+from . import forms, handover, live
 from . import page as web_page
 from .access import needs
 from .form_fields import Ports
-from .page import FLASH, Answer, call, demand, http_status, json_error, page, status_context, wants_json
+from .page import Answer, call, demand, http_status, json_error, page, show_message, status_context, wants_json
 from .port_suggestion import proposed_port
 
-#: Parts of the status that the page refreshes every second, each a template in ``parts/``.
+#: Parts of the status that an open page keeps current, each a template in ``parts/``.
 PARTS = (
     "headline", "alarms", "diagram", "readiness", "virtual_ips", "paths", "data", "files", "services", "actions",
     "notices", "inside", "plan_failover", "plan_maintenance", "plan_leave",
 )
+#: The parts with measurements, which a page fetches now and then although there is no news.
+FIGURES = ("paths", "data", "files", "services")
+#: How long a web worker answers "no news" without asking the agent again, s.
+TRUSTED_S = 1.0
+_LATEST = "hsmx_cluster.latest"
 
 
 def register(blueprint: Blueprint) -> None:
@@ -66,27 +74,56 @@ def problem(error: ClusterError) -> Answer:
 
 @needs("view")
 def status_json() -> Answer:
-    """Return the agent's status; with ``?parts=1`` also the pieces of the page that show it."""
+    """Return the agent's status; with ``?parts=1`` also the pieces of the page that show it.
+
+    ``?seen=VERSION`` is the poll of an open page.
+    """
     try:
+        if "seen" in request.args:
+            return _news(request.args["seen"], request.args.get("figures"))
         status = call("status")
     except AgentUnavailable as error:
-        if "parts" not in request.args:
+        if "parts" not in request.args and "seen" not in request.args:
             return json_error(error)
+        if request.args.get("seen") == "absent":
+            return "", 204
         parts = dict.fromkeys(PARTS, "")
         parts["headline"] = render_template("hsmx_cluster/parts/absent.html", error=error)
-        response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent")
+        response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
         response.status_code = 503
         return response
-    if "parts" in request.args:
-        formed = status["cluster"] is not None
-        status["parts"] = _parts(status) if formed else {}
-        status["page"] = "formed" if formed else "unformed"
-    return jsonify(status)
+    return jsonify(status | _parts(status, PARTS) if "parts" in request.args else status)
 
 
-def _parts(status: dict[str, Any]) -> dict[str, str]:
+def _news(seen: str, figures: str | None) -> Answer:
+    """Return 204 if the page is current, else the parts that it needs.
+
+    :param figures: it wants the measurements anyway; ``all``: those of the agent's inside too.
+    """
+    latest, until = current_app.extensions.get(_LATEST, ("", 0.0))
+    if figures is None and seen == latest and time.monotonic() < until:
+        return "", 204
+    status = call("status")
+    latest = live.version(status)
+    current_app.extensions[_LATEST] = latest, time.monotonic() + TRUSTED_S
+    if figures is None and seen == latest:
+        return "", 204
+    names = PARTS if seen != latest else (*FIGURES, "inside") if figures == "all" else FIGURES
+    serving = words.active(status)
+    response = jsonify(version=latest, node=status["node"]["id"], active=serving and serving["id"],
+                       paired=status["peer"] is not None, **_parts(status, names))
+    if request.accept_encodings["gzip"]:  # the parts hold no secret that their length could give away
+        response.set_data(gzip.compress(response.get_data(), 6))
+        response.content_encoding = "gzip"
+    return response
+
+
+def _parts(status: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+    if status["cluster"] is None:
+        return {"page": "unformed", "parts": {}}
     context = status_context(status)
-    return {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in PARTS}
+    return {"page": "formed",
+            "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names}}
 
 
 @needs("view")
@@ -160,7 +197,7 @@ def _pairing_page(answer: dict[str, Any]) -> Answer:
 
 
 def _own_address() -> str:
-    """Return this gateway's synchronisation address, to which the peer will connect."""
+    """Return this gateway's address on the sync link, to which the peer will connect."""
     held = call("settings")
     for link in held["settings"]["links"]:
         if link["kind"] == "sync" and held["node_id"] in link["ends"]:
@@ -197,9 +234,9 @@ def join() -> Answer:
         field = "code" if isinstance(error, PairingFailed) else ""
         form.attach([Finding(error.code, error.message, error.remedy, field)])
         return _join_page(form, ports, http_status(error))
-    flash(_("This gateway has joined the cluster of %(peer)s.", peer=answer["peer"]), FLASH)
+    show_message(_("This gateway has joined the cluster of %(peer)s.", peer=answer["peer"]))
     for finding in answer["findings"]:
-        flash(f"{finding['text']} {finding['remedy']}", FLASH)
+        show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
 
 
@@ -213,24 +250,21 @@ def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: Any
 
 @needs("administer")
 def failover_page() -> Answer:
-    """Say what a fail-over will do."""
-    return page("failover", **status_context(call("status")))
+    """Say what a failover will do."""
+    return page("failover", status=call("status"))
 
 
 @needs("administer")
 def failover() -> Answer:
     """Fail over."""
     demand(forms.ActionForm())
-    answer = call("failover")
-    flash(_("%(name)s is active now. It took %(time)s.", name=answer["to"],
-            time=words.milliseconds(answer["took_ms"])), FLASH)
-    return redirect(url_for(".index"), 303)
+    return handover.perform(lambda: words.failed_over(call("failover")))
 
 
 @needs("administer")
 def maintenance_page() -> Answer:
     """Say what maintenance will do."""
-    return page("maintenance", **status_context(call("status")))
+    return page("maintenance", status=call("status"))
 
 
 @needs("administer")
@@ -238,19 +272,22 @@ def maintenance() -> Answer:
     """Switch maintenance on or off."""
     form = forms.MaintenanceForm()
     demand(form)
-    if form.on.data == "1":
+
+    def begin() -> str:
         answer = call("maintenance", on=True, duration_s=int(form.duration_s.data))
-        flash(_("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"])), FLASH)
-    else:
-        call("maintenance", on=False)
-        flash(_("Maintenance is off: this gateway takes over again if the other one fails."), FLASH)
+        return _("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"]))
+
+    if form.on.data == "1":
+        return handover.perform(begin)
+    call("maintenance", on=False)
+    show_message(_("Maintenance is off. This gateway takes over again if the other gateway fails."))
     return redirect(url_for(".index"), 303)
 
 
 @needs("administer")
 def leave_page() -> Answer:
     """Say what leaving will do."""
-    return page("leave", **status_context(call("status")))
+    return page("leave", status=call("status"))
 
 
 @needs("administer")
@@ -259,15 +296,13 @@ def leave() -> Answer:
     form = forms.LeaveForm()
     demand(form)
     before = call("status")
-    answer = call("leave", force=form.force.data)
-    flash(words.left(before, answer["peer_informed"]), FLASH)
-    return redirect(url_for(".index"), 303)
+    return handover.perform(lambda: words.left(before, call("leave", force=form.force.data)["peer_informed"]))
 
 
 @needs("administer")
 def replace_page() -> Answer:
     """Say what replacing the other gateway will do."""
-    return page("replace", form=forms.ReplaceForm(formdata=None), **status_context(call("status")))
+    return page("replace", form=forms.ReplaceForm(formdata=None), status=call("status"))
 
 
 @needs("administer")
@@ -275,14 +310,14 @@ def replace() -> Answer:
     """Forget the other gateway, and show a code for the one that takes its place."""
     form = forms.ReplaceForm()
     if not form.validate_on_submit():
-        return page("replace", form=form, **status_context(call("status"))), 422
+        return page("replace", form=form, status=call("status")), 422
     return _pairing_page(call("replace"))
 
 
 @needs("administer")
 def take_over_page() -> Answer:
     """Show the risks of a forced takeover."""
-    return page("take_over", form=forms.TakeOverForm(formdata=None), **status_context(call("status")))
+    return page("take_over", form=forms.TakeOverForm(formdata=None), status=call("status"))
 
 
 @needs("administer")
@@ -290,9 +325,9 @@ def take_over() -> Answer:
     """End the wait for a silent peer, and take over."""
     form = forms.TakeOverForm()
     if not form.validate_on_submit():
-        return page("take_over", form=form, **status_context(call("status"))), 422
+        return page("take_over", form=form, status=call("status")), 422
     call("take_over", by=form.by.data)
-    flash(_("This gateway takes the virtual IPs now."), FLASH)
+    show_message(_("This gateway is taking over the virtual IPs."))
     return redirect(url_for(".index"), 303)
 
 

@@ -1,4 +1,4 @@
-// Makes the cluster pages livelier: renews the status, opens dialogs, fetches the other gateway's addresses.
+// Keeps the cluster pages current, opens dialogs, fetches the other gateway's addresses.
 // Everything works without it, by links, forms and reload.
 "use strict";
 
@@ -6,110 +6,277 @@
   const root = document.querySelector("[data-hsmx]");
   if (!root) return;
 
-  const PERIOD_MS = 1000;
-  const banner = root.querySelector("[data-banner]");
-  const shown = new Map();
-  // A form that is shown again holds what was typed before.
-  let typed = Boolean(root.querySelector("form [data-focus]"));
+  // A poll costs about 1.1 kB of headers, and an idle page may use 1 MB an hour. After news it looks again sooner.
+  const IDLE_MS = 4500;
+  const BUSY_MS = 1000;
+  const FIGURES_MS = 60000;
   // What was pressed is answered by the next page: reloading this one would lose what that says.
   const ANSWERED_WITHIN_MS = 60000;
+  // The agent gives up on a failover sooner than this.
+  const MOVED_WITHIN_MS = 25000;
+  const banner = root.querySelector("[data-banner]");
+  // A form that is shown again holds what was typed before.
+  let typed = Boolean(root.querySelector("form [data-focus]"));
   let pressed = -Infinity;
-  let role = null;
 
   root.addEventListener("input", () => { typed = true; });
   root.addEventListener("submit", (event) => { if (!event.defaultPrevented) pressed = performance.now(); });
 
-  function isAwaited() {
-    return performance.now() - pressed < ANSWERED_WITHIN_MS;
-  }
+  const isAwaited = () => performance.now() - pressed < ANSWERED_WITHIN_MS;
+  const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 
-  // ---- status ----
-
-  function say(text) {
-    banner.textContent = text;
+  function say(text, signInUrl) {
+    if (banner.dataset.said === text) return;
+    banner.textContent = banner.dataset.said = text;
+    if (signInUrl) banner.append(Object.assign(document.createElement("a"), {href: signInUrl, textContent: root.dataset.signIn}));
     banner.hidden = !text;
   }
 
-  function replaceParts(parts) {
-    for (const [name, html] of Object.entries(parts || {})) {
-      if (shown.get(name) === html) continue;
-      shown.set(name, html);
-      root.querySelectorAll(`[data-part="${name}"]`).forEach((element) => {
-        const focused = element.contains(document.activeElement) && document.activeElement.getAttribute("href");
-        element.innerHTML = html;
-        if (focused) element.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus();
-      });
+  // ---- changing a page in place: nodes stay, and with them selection, focus and a press that has begun ----
+
+  function setText(node, text) {
+    const old = node.data;
+    let start = 0;
+    let end = 0;
+    if (old === text) return;
+    while (start < old.length && old[start] === text[start]) start++;
+    while (end < Math.min(old.length, text.length) - start && old.at(-1 - end) === text.at(-1 - end)) end++;
+    node.replaceData(start, old.length - start - end, text.slice(start, text.length - end));
+  }
+
+  // What a node is. A link or a form never turns into another one under somebody's finger.
+  function identity(node) {
+    const key = node.getAttribute && ["id", "data-key", "href", "action"].map((name) => node.getAttribute(name)).find(Boolean);
+    return `${node.nodeName} ${key || ""}`;
+  }
+
+  function patch(node, wanted) {
+    if (node.nodeType !== Node.ELEMENT_NODE) return setText(node, wanted.data);
+    for (const {name} of [...node.attributes]) if (name !== "open" && !wanted.hasAttribute(name)) node.removeAttribute(name);
+    for (const {name, value} of wanted.attributes) if (node.getAttribute(name) !== value) node.setAttribute(name, value);
+    return patchChildren(node, wanted);
+  }
+
+  function patchChildren(parent, wanted) {
+    const unused = [...parent.childNodes];
+    const same = unused.length === wanted.childNodes.length && unused.every((node, at) => identity(node) === identity(wanted.childNodes[at]));
+    // If the structure changes, blanks are made anew: matching them would push elements out of their places.
+    const isBlank = (node) => !same && node.nodeType === Node.TEXT_NODE && !node.data.trim();
+    const children = [...wanted.childNodes].map((child) => {
+      const at = isBlank(child) ? -1 : unused.findIndex((node) => !isBlank(node) && identity(node) === identity(child));
+      if (at < 0) return child;
+      const [node] = unused.splice(at, 1);
+      patch(node, child);
+      return node;
+    });
+    unused.forEach((node) => node.remove());
+    children.forEach((child, at) => {
+      if (parent.childNodes[at] !== child) parent.insertBefore(child, parent.childNodes[at] || null);
+    });
+  }
+
+  // Nothing moves between the start and the end of a press.
+  let released = Promise.resolve();
+  root.addEventListener("pointerdown", () => {
+    const ended = (name) => new Promise((done) => addEventListener(name, () => setTimeout(done, 50), {once: true}));
+    released = Promise.race([ended("pointerup"), ended("pointercancel"), sleep(3000)]);
+  });
+
+  async function show(changes) {
+    await released;
+    for (const [place, html] of changes) {
+      const template = document.createElement("template");
+      template.innerHTML = html;
+      localise(template.content);
+      patchChildren(place, template.content);
+    }
+    tick();
+    announce();
+  }
+
+  const announced = () => new Map([...root.querySelectorAll("[data-announce]")].map((node) => [node.dataset.announce, node]));
+  let heard = announced();
+
+  function announce() {
+    const present = announced();
+    const news = [...present].filter(([key]) => !heard.has(key)).map(([, node]) => node.textContent.trim());
+    if (news.length) root.querySelector("[data-announcer]").replaceChildren(news.join(" "));
+    heard = present;
+  }
+
+  // ---- times ----
+
+  // As duration() in text/status.py.
+  function duration(seconds) {
+    if (seconds < 1) return root.dataset.moment;
+    const [days, hours, minutes, rest] = [seconds / 86400, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60].map(Math.floor);
+    const units = [[days, days === 1 ? root.dataset.day : root.dataset.days.replace("2", days)],
+      [hours, `${hours} h`], [minutes, `${minutes} min`], [rest, `${rest} s`]];
+    const first = units.findIndex(([count]) => count);
+    return units.slice(first, first + 2).filter(([count]) => count).map(([, text]) => text).join(" ");
+  }
+
+  const started = new WeakMap();
+
+  function tick() {
+    for (const node of root.querySelectorAll("[data-age], [data-left]")) {
+      const told = node.dataset.age ?? node.dataset.left;
+      if (started.get(node)?.told !== told) started.set(node, {told, at: performance.now()});
+      const passed = (performance.now() - started.get(node).at) / 1000;
+      const seconds = "age" in node.dataset ? Number(told) + passed : Math.ceil(Number(told) - passed);
+      const over = seconds <= 0 && node.closest("[data-over]");
+      if (over) over.textContent = over.dataset.over;
+      else setText(node.firstChild, duration(seconds));
     }
   }
 
-  function follow(page, status) {
-    if (isAwaited()) return;
+  // The server writes times in the zone of the cookie. Only the very first page has to be corrected here.
+  const DATE = {year: "numeric", month: "short", day: "numeric"};
+  const TIME = {hour: "2-digit", minute: "2-digit", hourCycle: "h23"};
+  const STYLES = {
+    datetime: {...DATE, ...TIME, timeZoneName: "short"}, seconds: {...DATE, ...TIME, second: "2-digit", timeZoneName: "short"},
+    date: DATE, day: {month: "short", day: "numeric"}, weekday: {weekday: "long"}, time: TIME,
+    clock: {...TIME, second: "2-digit", fractionalSecondDigits: 3},
+  };
+
+  function localise(place) {
+    for (const node of place.querySelectorAll("time[data-style]")) {
+      const when = new Date(node.dateTime);
+      const offset = (Date.parse(`${node.dateTime.slice(0, -6)}Z`) - when) / 60000;
+      if (Number.isNaN(offset) || offset === -when.getTimezoneOffset()) continue;
+      node.textContent = when.toLocaleString(root.lang === "en" ? "en-GB" : root.lang, STYLES[node.dataset.style]);
+    }
+  }
+
+  document.cookie = `hsmx_zone=${Intl.DateTimeFormat().resolvedOptions().timeZone}; path=${root.dataset.indexUrl}; max-age=31536000; samesite=lax`;
+  localise(root);
+  tick();
+  setInterval(() => document.hidden || tick(), 500);
+
+  // ---- status ----
+
+  const inside = root.querySelector("[data-inside]");
+  let seen = root.dataset.version || root.dataset.page;
+  let figuresAt = performance.now() + FIGURES_MS;
+  let failures = 0;
+
+  // Returns the news, {} if there is none, {lost} without an answer, and {signedOut} for a refusal or a login page.
+  async function ask(query, timeout) {
+    try {
+      const response = await fetch(`${root.dataset.statusUrl}?${query}`, {
+        redirect: "manual", referrerPolicy: "no-referrer", signal: AbortSignal.timeout(timeout),
+      });
+      if (response.status === 204) return {};
+      const news = await response.json().catch(() => ({}));
+      if (news.page) return news;
+      return response.status >= 500 || (news.error && response.status !== 403) ? {lost: true} : {signedOut: true};
+    } catch {
+      return {lost: true};
+    }
+  }
+
+  const isElsewhere = (news) => Boolean(root.dataset.node && news.node && news.node !== root.dataset.node);
+
+  // Returns whether it is worth looking again soon.
+  async function refresh() {
+    const due = inside && (inside.open || performance.now() > figuresAt);
+    const news = await ask(`seen=${seen}${due ? `&figures=${inside.open ? "all" : ""}` : ""}`, 5000);
     const here = root.dataset.page;
-    if (here === "pairing") {
-      if (status.peer) location.assign(root.dataset.indexUrl);
-    } else if (page !== here && (here === "absent" || page !== "absent") && !typed) {
-      location.reload();
+    failures = news.lost ? failures + 1 : 0;
+    if (isAwaited()) return false;
+    if (news.lost) {
+      if (failures > 1) say(root.dataset.lost);
+      return failures < 5;
     }
-  }
-
-  async function renew() {
-    let response;
-    try {
-      response = await fetch(root.dataset.statusUrl, {
-        headers: {Accept: "application/json"}, cache: "no-store", signal: AbortSignal.timeout(5000),
-      });
-    } catch {
-      say(root.dataset.lost);
-      return;
+    if (news.signedOut) {
+      say(root.dataset.signedOut, root.dataset.indexUrl);
+      return false;
     }
-    let status;
-    try {
-      status = await response.json();
-    } catch {
-      say(response.status >= 500 ? root.dataset.lost : root.dataset.signedOut);
-      return;
-    }
-    if (root.dataset.node && status.node && status.node.id !== root.dataset.node) {
-      // The virtual IP has moved: this page was made by the other gateway.
+    const reloaded = root.querySelector(".hsmx-pages [aria-current]")?.href || root.dataset.indexUrl;
+    if (isElsewhere(news)) {  // the virtual IP has moved: this page was made by the other gateway
       if (typed) say(root.dataset.moved);
-      else location.assign(root.dataset.indexUrl);
-      return;
+      else location.assign(reloaded);
+      return false;
     }
     say("");
-    if (!status.page) return;
-    if (role && status.node && status.node.role !== role) {
-      root.querySelectorAll("[data-flash]").forEach((element) => element.remove());  // no longer true
+    if (!news.page) return false;
+    const changed = news.version !== seen;
+    seen = news.version;
+    figuresAt = performance.now() + (changed ? 2 * IDLE_MS : FIGURES_MS);
+    if (here === "pairing") {
+      if (news.paired) location.assign(root.dataset.indexUrl);
+    } else if (news.page !== here && news.page !== "absent") {
+      if (!typed) location.assign(reloaded);
+    } else if (here !== "unformed") {
+      await show(Object.entries(news.parts).flatMap(
+        ([name, html]) => [...root.querySelectorAll(`[data-part="${name}"]`)].map((place) => [place, html])));
     }
-    role = status.node ? status.node.role : role;
-    if (status.page !== "absent" || root.dataset.page === "formed") replaceParts(status.parts);
-    follow(status.page, status);
+    if (news.active && news.active !== root.dataset.active) {
+      if (root.dataset.active) root.querySelectorAll("[data-flash]").forEach((node) => node.remove());  // no longer true
+      root.dataset.active = news.active;
+    }
+    if (changed) root.dispatchEvent(new CustomEvent("hsmx:news", {bubbles: true}));
+    return changed;
   }
 
-  async function keepRenewing() {
-    const started = performance.now();
-    if (!document.hidden) await renew();
-    setTimeout(keepRenewing, Math.max(200, PERIOD_MS - (performance.now() - started)));
+  async function keepRefreshing() {
+    let wake;
+    // The clock of a sleeping computer may stand still: fetch the ages again.
+    document.addEventListener("visibilitychange", () => { if (!document.hidden) { seen = ""; wake(); } });
+    inside?.addEventListener("toggle", () => wake());
+    for (let pause = BUSY_MS; ;) {
+      await new Promise((done) => { wake = done; setTimeout(done, pause); });
+      pause = !document.hidden && await refresh() ? BUSY_MS : Math.min(IDLE_MS, 2 * pause);
+    }
   }
 
-  if (["formed", "unformed", "absent", "pairing"].includes(root.dataset.page)) setTimeout(keepRenewing, PERIOD_MS);
+  if (["formed", "unformed", "absent", "pairing"].includes(root.dataset.page)) keepRefreshing();
+
+  // ---- an action that moves the virtual IP: if this page came through it, the answer never arrives ----
+
+  async function watchMove(form) {
+    const next = new URL(form.dataset.moves || root.dataset.indexUrl, location.href);
+    next.searchParams.set("moved_from", form.elements.active.value);
+    for (const end = performance.now() + MOVED_WITHIN_MS; performance.now() < end;) {
+      await sleep(BUSY_MS / 2);
+      const news = await ask(`seen=${seen}`, 2000);
+      if (isElsewhere(news)) break;
+      if (news.signedOut) {
+        window.stop();
+        form.closest("dialog")?.close();
+        banner.classList.add("hsmx-ok");
+        return say(root.dataset.movedAway, next);
+      }
+    }
+    return location.assign(next);
+  }
+
+  root.addEventListener("submit", (event) => {
+    const form = event.target;
+    if (!("moves" in form.dataset) || !form.elements.active?.value) return;
+    if (form.elements.watched && isAwaited() && form.querySelector("[aria-busy]")) return event.preventDefault();
+    form.append(Object.assign(document.createElement("input"), {type: "hidden", name: "watched", value: "1"}));
+    event.submitter?.setAttribute("aria-busy", "true");
+    watchMove(form);
+  });
+
+  const url = new URL(location.href);
+  if (url.searchParams.has("moved_from")) {  // a reload must not confirm it again
+    url.searchParams.delete("moved_from");
+    history.replaceState(null, "", url);
+  }
 
   // ---- what is under way ----
 
   async function live(place) {
-    let was = "";
     const running = place.querySelector("[data-running]");
     while (place.querySelector("[data-running]")) {
-      await new Promise((done) => setTimeout(done, PERIOD_MS));
+      await sleep(BUSY_MS);
       if (document.hidden) continue;
       try {
-        const response = await fetch(place.dataset.live, {cache: "no-store", signal: AbortSignal.timeout(10000)});
+        const response = await fetch(place.dataset.live, {redirect: "error", signal: AbortSignal.timeout(10000)});
         if (!response.ok) throw new Error(response.status);
-        const html = await response.text();
-        if (html !== was) {
-          const focused = place.contains(document.activeElement) && document.activeElement.getAttribute("href");
-          place.innerHTML = was = html;
-          if (focused) place.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus();
-        }
+        await show([[place, await response.text()]]);
         say("");
       } catch {
         say(root.dataset.lost);
@@ -219,7 +386,7 @@
 
   // ---- small things ----
 
-  // One tick for all rows of a list; without JavaScript each is ticked by itself.
+  // One tick for all rows of a list; without JavaScript each is ticked separately.
   root.querySelectorAll("[data-tick-all]").forEach((line) => {
     const all = line.querySelector("input");
     const boxes = [...line.closest("form").querySelectorAll("input[name=id]")];
@@ -227,18 +394,6 @@
     all.addEventListener("change", () => boxes.forEach((box) => { box.checked = all.checked; }));
     line.closest("form").addEventListener("change", () => { all.checked = boxes.every((box) => box.checked); });
   });
-
-  const countdown = root.querySelector("[data-countdown]");
-  if (countdown) {
-    const end = performance.now() + 1000 * Number(countdown.dataset.countdown);
-    const tick = () => {
-      const left = Math.max(0, Math.round((end - performance.now()) / 1000));
-      const time = `${Math.floor(left / 60)}:${String(left % 60).padStart(2, "0")}`;
-      countdown.textContent = left ? countdown.dataset.text.replace("{time}", time) : countdown.dataset.over;
-      if (left) setTimeout(tick, 1000);
-    };
-    tick();
-  }
 
   root.querySelector("[data-focus]")?.focus();
 })();

@@ -1,0 +1,70 @@
+"""Actions that move the virtual IP, for people who may be connected through that very address.
+
+An answer that is sent after the move never arrives, and the other gateway may not know the session. So the form names
+the gateway that was active, and the next page confirms from its own status that another one is active now.
+``cluster.js`` watches for the move while the browser waits. Without it, the answer is sent before the action.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+from urllib.parse import urlsplit
+
+from flask import Response, redirect, request, stream_with_context, url_for
+
+from ..errors import ClusterError
+from ..text import status as words
+from .page import Answer, call, page, show_message
+
+log = logging.getLogger(__name__)
+
+#: Time for an answer to reach the browser before the address moves, s.
+HEAD_START_S = 0.5
+#: When the waiting page goes on, s.
+NEXT_PAGE_S = 4
+
+
+def perform(act: Callable[[], str], then: str = ".index") -> Answer:
+    """Carry out an action, and lead to its confirmation.
+
+    :param act: calls the agent, and returns the confirmation.
+    :param then: the endpoint of the next page.
+    """
+    former = request.form.get("active", "")[:32]
+    next_page = url_for(then, moved_from=former or None)
+    if former:
+        status = call("status")
+        serving = words.active(status)
+        # A browser repeats a request whose connection was reset. That must not undo the action.
+        if serving is not None and serving["id"] != former:
+            return redirect(next_page, 303)
+        if "watched" not in request.form and status["readiness"]["ready"] and _is_through_virtual_ip(status):
+            return _answer_first(act, status, next_page)
+    show_message(act())
+    return redirect(next_page, 303)
+
+
+def _is_through_virtual_ip(status: dict[str, Any]) -> bool:
+    reached = {urlsplit(request.host_url).hostname, request.environ.get("SERVER_ADDR")}
+    for server in ("gunicorn", "werkzeug"):
+        if connection := request.environ.get(f"{server}.socket"):
+            reached |= {str(part).removeprefix("::ffff:") for part in connection.getsockname()[:1]}
+    return any(vip["held"] and words.bare(vip["address"]) in reached for vip in status["virtual_ips"])
+
+
+def _answer_first(act: Callable[[], str], status: dict[str, Any], next_page: str) -> Response:
+    body = page("handover", status=status, next_page=next_page).encode()
+
+    def send_then_act() -> Iterator[bytes]:
+        yield body
+        time.sleep(HEAD_START_S)
+        try:
+            act()
+        except ClusterError as error:
+            log.warning("The virtual IP was not moved: %s %s", error.message, error.remedy)
+
+    headers = {"Content-Length": str(len(body)), "Refresh": f"{NEXT_PAGE_S}; url={next_page}"}
+    return Response(stream_with_context(send_then_act()), 202, headers, mimetype="text/html")
