@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
+from flask_hsmx_cluster.alarms import next_step
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
 from flask_hsmx_cluster.firewall import rules as firewall_rules
@@ -27,6 +28,11 @@ from .renewing import Renewing
 OWN_ID, PEER_ID = "a" * 32, "b" * 32
 CODE = "7KQM-2XWP-9RTC-4HVN"
 Json = dict[str, Any]
+FAILOVER: Json = {
+    "id": "aaaaaaaa-120", "at": "2030-05-06T03:12:00+00:00", "failover": True, "takeovers": 1, "severity": "warning",
+    "kind": "active", "node": "gateway-a", "text": "Became active in term 3: the cable was pulled",
+    "outage": {"ms": 62, "until": "announcement", "node": "gateway-a"},
+}
 
 
 def port(name: str, *addresses: str, carrier: bool = True) -> Json:
@@ -47,6 +53,8 @@ class FakeAgent:
         self.conflict: Json | None = None
         self.role = "standalone"
         self.phase, self.taken_over_by = "leading", ""
+        self.since_s, self.why = 93784.2, "an operator requested a failover"
+        self.readiness: Json | None = None
         self.peer: Json | None = None
         self.maintenance_s: int | None = None
         self.alarms: list[Json] = []
@@ -93,10 +101,10 @@ class FakeAgent:
     def verb_status(self) -> Json:
         formed, held = self.settings is not None, self.role == "active"
         vips = self.settings["virtual_ips"] if self.settings else []
-        return {
-            "node": {"id": OWN_ID, "name": "gateway-a", "role": self.role, "since_s": 93784.2,
-                     "why": "took over: 5 of 5 probes unanswered on sync and on backup" if held else "", "term": 3,
-                     "phase": self.phase, "phase_text": "holds the virtual IPs and serves",
+        status = {
+            "node": {"id": OWN_ID, "name": "gateway-a", "role": self.role, "since_s": self.since_s,
+                     "why": self.why if held else "", "term": 3,
+                     "phase": self.phase, "phase_text": "This gateway holds the virtual IPs and serves guests.",
                      "maintenance_left_s": self.maintenance_s, "health": [],
                      "firmware": "5.2.03", "version": "0.1.0", "protocol": 1},
             "peer": self.peer,
@@ -108,8 +116,8 @@ class FakeAgent:
                              "text": "held by this gateway" if held else "answers from gateway-b"} for vip in vips],
             "router_advertisements": self._advertised(held),
             "alarms": self.alarms,
-            "readiness": {"ready": self.peer is not None and not self.alarms,
-                          "reasons": [] if self.peer else ["No other gateway has joined."]},
+            "readiness": self.readiness or {"ready": self.peer is not None and not self.alarms,
+                                            "reasons": [] if self.peer else ["No other gateway has joined."]},
             "data": self.data and {**self.data, "quarantine": self._waiting()},
             "services": self.services,
             "pppoe": self.pppoe,
@@ -121,6 +129,9 @@ class FakeAgent:
             "counters": {"sent": 1200, "received": 1180, "refused_malformed": 0, "refused_bad_signature": 2},
             "pairing": {"expires_in_s": 540} if formed and not self.peer else None,
         }
+        active = next((one for one in (status["node"], self.peer) if one and one["role"] == "active"), None)
+        told = active and {"id": active["id"], "name": active["name"], "since_s": self.since_s, "why": self.why}
+        return status | {"active": told, "next_step": next_step(status)}
 
     def _waiting(self) -> list[Json]:
         names = {OWN_ID: "gateway-a", PEER_ID: "gateway-b"}
@@ -142,7 +153,7 @@ class FakeAgent:
         down = link["kind"] in self.paths_down
         mine, other = link["ends"].get(OWN_ID), link["ends"].get(PEER_ID)
         return {"name": link["kind"], "kind": link["kind"], "local": mine["address"], "remote": other["address"],
-                "state": "down" if down else "up", "heard_ms": 45210.0 if down else 62.0,
+                "port": mine["port"], "state": "down" if down else "up", "heard_ms": 45210.0 if down else 62.0,
                 "rtt_ms": None if down else 0.31, "loss_percent": 100.0 if down else 0.0,
                 "why": "no carrier on sync0" if down else ""}
 
@@ -167,6 +178,29 @@ class FakeAgent:
              "evidence": ["5 of 5 probes unanswered on sync", "10.0.0.100 silent on lan0 for 52 ms"],
              "node": "gateway-a"}
             for number in range(newest, max(0, newest - limit), -1)]}
+
+    def verb_history(self, span: str = "day", limit: int = 50, before: int | None = None) -> Json:
+        since, moved, until = "2030-05-05T08:00:00+00:00", FAILOVER["at"], "2030-05-06T08:00:00+00:00"
+        lanes = [{"node_id": node, "name": name, "periods": [{"since": since, "until": moved, "state": first},
+                                                             {"since": moved, "until": until, "state": then}]}
+                 for node, name, first, then in ((OWN_ID, "gateway-a", "passive", "active"),
+                                                 (PEER_ID, "gateway-b", "active", "passive"))]
+        return {"span": span, "since": since, "until": until, "lanes": lanes, "marks": [{**FAILOVER, "more": 0}],
+                "last_failover": FAILOVER, "incidents": [FAILOVER][:limit], "total": 1, "before": None, "problem": ""}
+
+    def verb_incident(self, id: str = "") -> Json:
+        events = [{"user": "", **event, "node_id": OWN_ID, "offset_ms": 0, "lead": False}
+                  for event in self.verb_events(3)["events"]]
+        return {**FAILOVER, "events": events, "omitted": 0, "gateways": ["gateway-a", "gateway-b"],
+                "clock": "gateway-a", "previous": None, "next": None, "problem": ""}
+
+    def verb_graphs(self, span: str = "day") -> Json:
+        rtt = [{"at": "2030-05-06T07:00:00+00:00", "mean": 0.3, "max": 0.5}]
+        return {"span": span, "since": "2030-05-05T08:00:00+00:00", "until": "2030-05-06T08:00:00+00:00",
+                "step_s": 300, "series": {"rtt_ms": rtt, "loss_percent": [], "lag_bytes": [], "kept_bytes": []}}
+
+    def verb_support_part(self, part: str, peer: bool, after: int = 0) -> Json:
+        return {"content": [] if part == "events" else {}}
 
     def verb_preflight(self, settings: Json | None = None) -> Json:
         return {"findings": [finding.as_dict() for finding in self.findings],

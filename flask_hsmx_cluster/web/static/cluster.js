@@ -215,7 +215,7 @@
       if (root.dataset.active) root.querySelectorAll("[data-flash]").forEach((node) => node.remove());  // no longer true
       root.dataset.active = news.active;
     }
-    if (changed) root.dispatchEvent(new CustomEvent("hsmx:news", {bubbles: true}));
+    if (changed) root.dispatchEvent(new CustomEvent("hsmx:changed", {bubbles: true}));
     return changed;
   }
 

@@ -152,7 +152,7 @@ function drawFigure(state) {
     text($("outage-what"), "without an answer, now");
   } else if (last) {
     text(figure, duration(last.outage_ms));
-    text($("outage-what"), `last outage: ${last.text.charAt(0).toLowerCase()}${last.text.slice(1)}`);
+    text($("outage-what"), `last outage: ${last.text}`);
   } else {
     text(figure, state.client.ever ? "0 ms" : "–");
     text($("outage-what"), state.client.ever ? "no outage yet" : "nobody has the address yet");
