@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import getpass
-import os
 import sys
-from contextlib import suppress
 
 import click
 
@@ -24,9 +21,9 @@ from ..settings import model as settings
 from ..settings.values import Json
 from ..text import promise as text_promise
 from ..text import status as words
-from ..translate import gettext as _
+from ..translate import format_time
 from ..verbs import EVENT_LIMIT, MAINTENANCE_TIME
-from .base import Time, Typed, call, checked, command, ends, int_range, print_finding, print_json, say
+from .base import Time, Typed, call, checked, command, ends, int_range, login_name, print_finding, print_json, say
 
 # ---- forming ----
 
@@ -34,24 +31,25 @@ from .base import Time, Typed, call, checked, command, ends, int_range, print_fi
 @command
 @click.option("--virtual-ip", "virtual_ips", multiple=True, required=True,
               type=Typed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
-              help="Address that is always on the active gateway. Once or twice.")
+              help="Address that is always on the active gateway. Give one or two.")
 @ends
 @click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
 @click.option("--ping-pongs", type=int, default=settings.PING_PONGS[1], show_default=True,
-              help="Unanswered probes on each path before a fail-over.")
+              help="Failed probes on each link before a failover.")
 @click.option("--lease-s", type=Time("s"), default=settings.LEASE_S[1], show_default=True)
-@click.option("--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True)
+@click.option("--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True,
+              help="Start-up delay.")
 @click.option("--announce-refresh-s", type=Time("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
 @click.option("--stale-wait", type=Typed("SECONDS|never", parsing.stale_wait), default=str(settings.STALE_WAIT_S[1]),
-              show_default=True, help="How much longer a gateway that starts alone waits if its data may be older.")
+              show_default=True, help="Extra wait of a gateway that starts alone if its data may be outdated.")
 @click.option("--reference", "references", multiple=True,
               type=Typed("ADDRESS", lambda text: str(fields.reference(text))),
-              help="Address that a healthy gateway can reach. Up to 4 times.")
+              help="Address that a healthy gateway can reach. Give up to four.")
 def create(
     virtual_ips: tuple[Json, ...], sync: Json, backup: Json | None, service: Json | None,
     references: tuple[str, ...], stale_wait: int | None, as_json: bool, **numbers: int,
 ) -> None:
-    """Create a cluster on this gateway, and print the pairing code for the other one."""
+    """Create a cluster and print a pairing code."""
     node = call("status")["node"]
     ends = {"sync": sync, "backup": backup, "service": service}
     wanted = {
@@ -65,24 +63,22 @@ def create(
     answer = call("create", settings=wanted)
     if as_json:
         return print_json(answer)
-    say(_("The cluster is created and this gateway is active."))
+    say("The cluster is created and this gateway is active.")
     _print_code(answer, words.bare(sync["address"]))
 
 
 @command
 def pairing_code(as_json: bool) -> None:
-    """Print a new pairing code for the other gateway."""
+    """Print a new pairing code."""
     answer = call("pairing_code")
     if as_json:
         return print_json(answer)
-    _print_code(answer, _("ADDRESS"))
+    _print_code(answer, "ADDRESS")
 
 
 def _print_code(answer: Json, address: str) -> None:
-    say(_("Pairing code: %(code)s  (good for %(time)s, for one gateway)",
-                 code=answer["code"], time=words.duration(answer["expires_in_s"])))
-    say(_("On the other gateway: flask cluster join %(address)s --sync ADDRESS/PREFIX@PORT",
-                 address=address))
+    say(f"Pairing code: {answer['code']}  (valid for {words.duration(answer['expires_in_s'])}, for one gateway)")
+    say(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
 
 @command
@@ -92,34 +88,38 @@ def _print_code(answer: Json, address: str) -> None:
 def join(
     address: str, code: str, sync: Json, backup: Json | None, service: Json | None, as_json: bool
 ) -> None:
-    """Join the cluster of the gateway at ADDRESS with its pairing CODE.
+    """Join the cluster of another gateway.
 
-    Without CODE it is asked for, or read from the input: the process list shows it to nobody.
+    ADDRESS is that gateway's address, and CODE its pairing code. Without CODE, the code is read from standard input,
+    which keeps it out of the process list.
     """
     if code == "-":
         if sys.stdin.isatty():
-            click.echo(_("Pairing code: "), nl=False, err=True)
+            click.echo("Pairing code: ", nl=False, err=True)
         code = sys.stdin.readline().strip()
     ends = {"sync": sync, "backup": backup, "service": service}
     answer = call("join", address=address, code=code, ends={kind: end for kind, end in ends.items() if end})
     if as_json:
         return print_json(answer)
-    say(_("This gateway has joined the cluster of %(peer)s.", peer=answer["peer"]))
+    say(f"This gateway has joined the cluster of {answer['peer']}.")
     for finding in answer["findings"]:
         print_finding(Finding(**finding), err=True)
 
 
 @command
 @click.option("--force", is_flag=True,
-              help="Leave even if the other gateway cannot be told. If that one is off, nobody serves any more.")
+              help="Leave even if the other gateway is unreachable. If it is off, no gateway serves any more.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def leave(force: bool, yes: bool, as_json: bool) -> None:
-    """Take this gateway out of the cluster. To be rid of a dead one: replace."""
+    """Take this gateway out of the cluster.
+
+    To remove a dead gateway, use `flask cluster replace` instead.
+    """
     before = call("status")
     if not yes and not as_json and sys.stdin.isatty() and before["cluster"] is not None:
         for line in words.leave_plan(before):
             say(f"- {line}")
-        click.confirm(_("Leave the cluster?"), abort=True)
+        click.confirm("Leave the cluster?", abort=True)
     answer = call("leave", force=force)
     if as_json:
         return print_json(answer)
@@ -129,22 +129,25 @@ def leave(force: bool, yes: bool, as_json: bool) -> None:
 @command
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def replace(yes: bool, as_json: bool) -> None:
-    """Forget the other gateway, which is gone for good, and print the pairing code for a new one."""
+    """Replace a gateway that is gone for good.
+
+    Removes the other gateway from the cluster and prints a pairing code for the new machine.
+    """
     before = call("status")
     if not yes and not as_json and sys.stdin.isatty() and before["peer"] is not None:
         for line in words.replace_plan(before):
             say(f"- {line}")
-        click.confirm(_("Replace %(name)s?", name=before["peer"]["name"]), abort=True)
+        click.confirm(f"Replace {before['peer']['name']}?", abort=True)
     answer = call("replace")
     if as_json:
         return print_json(answer)
-    say(_("%(name)s is forgotten. This gateway goes on alone.", name=answer["replaced"]))
-    return _print_code(answer, _("ADDRESS"))
+    say(f"{answer['replaced']} was removed from the cluster. This gateway continues alone.")
+    return _print_code(answer, "ADDRESS")
 
 
 @command
 def preflight(as_json: bool) -> None:
-    """Check whether this gateway is fit for a cluster. Nothing is changed."""
+    """Check this gateway without changing it."""
     answer = call("preflight", settings=call("settings")["settings"])
     findings = [Finding(**finding) for finding in answer["findings"]]
     if as_json:
@@ -163,7 +166,7 @@ def preflight(as_json: bool) -> None:
 
 @command
 def status(as_json: bool) -> None:
-    """Say what this gateway does, and whether a fail-over would work now."""
+    """Show which gateway is active, and any alarms."""
     found = call("status")
     if as_json:
         return print_json(found)
@@ -205,35 +208,39 @@ def _print_cluster(found: Json) -> None:
 @click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
 def events(limit: int, before: int | None, as_json: bool) -> None:
-    """List what happened, newest first, with the evidence."""
+    """List events, newest first."""
     found = call("events", limit=limit, before=before)
     if as_json:
         return print_json(found)
     for event in found["events"]:
         sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
-        say(f"{event['at'][:19].replace('T', ' ')} {sign} {event['node']}: {event['text']}")
+        by = f" (by {event['user']})" if event.get("user") else ""
+        say(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
         for line in event["evidence"]:
-            say(f"{'':22}- {line}")
+            say(f"{'':4}- {line}")
 
 
 @command
 def coverage(as_json: bool) -> None:
-    """Say what of the database is shared with the other gateway, and why. The agent need not run."""
+    """Show which tables and columns are shared.
+
+    This works without the agent.
+    """
     found = state().coverage()
     if as_json:
         return print_json(found.as_dict())
     for table in found.tables:
-        rows = _(" – rows: %(rows)s", rows=table.rows) if table.rows else ""
-        say(f"{words.SHARED[table.kind][0]} {table.name}: {words.shared(table.kind)}{rows} ({_(table.why)})")
+        rows = f" – rows: {table.rows}" if table.rows else ""
+        say(f"{words.SHARED[table.kind][0]} {table.name}: {words.shared(table.kind)}{rows} ({table.why})")
         for field in table.fields:
-            why = f" ({_(field.why)})" if field.why else ""
-            key = _(", key") if field.key else ""
+            why = f" ({field.why})" if field.why else ""
+            key = ", key" if field.key else ""
             say(f"    {words.SHARED[field.kind][0]} {field.name}: {words.shared(field.kind)}{key}{why}")
     for warning in found.warnings:
         print_finding(warning)
     say(words.table_count(found.counts))
     if not found.replicable:
-        say(_(words.NOT_POSTGRESQL))
+        say(words.NOT_POSTGRESQL)
     return None
 
 
@@ -242,38 +249,32 @@ def coverage(as_json: bool) -> None:
 
 @command
 def failover(as_json: bool) -> None:
-    """Hand the virtual IPs over to the gateway that stands by."""
+    """Fail over to the passive gateway."""
     answer = call("failover")
     if as_json:
         return print_json(answer)
-    say(_("%(name)s is active now. It took %(time)s.", name=answer["to"],
-                 time=words.milliseconds(answer["took_ms"])))
-
-
-def _operator() -> str:
-    if name := os.environ.get("SUDO_USER"):
-        return name
-    with suppress(KeyError, OSError):  # in a container a user may have no name
-        return getpass.getuser()
-    return f"uid {os.getuid()}"
+    say(words.failed_over(answer))
 
 
 @command
-@click.option("--by", default=_operator, help="Who decides: recorded.")
+@click.option("--by", default=login_name, help="Your name, for the event log.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def take_over(by: str, yes: bool, as_json: bool) -> None:
-    """Take over although the other gateway may still serve: only where this one waits for it."""
+    """Force this gateway to take over.
+
+    This works only while it waits for an unreachable gateway, which may still be serving.
+    """
     before = call("status")
     if not yes and words.may_take_over(before):
         for line in words.take_over_plan(before):
             say(f"- {line}", err=as_json)
         name = before["peer"]["name"]
-        if click.prompt(_("Type the other gateway's name to take over all the same"), err=as_json) != name:
-            raise RequestRefused(_("That is not %(name)s: nothing was done.", name=name))
+        if click.prompt("Type the other gateway's name to take over anyway", err=as_json) != name:
+            raise RequestRefused(f"That is not {name}: nothing was done.")
     answer = call("take_over", by=by)
     if as_json:
         return print_json(answer)
-    say(_("This gateway takes the virtual IPs now. See `flask cluster status`."))
+    say("This gateway is taking over the virtual IPs. See `flask cluster status`.")
     return None
 
 
@@ -282,30 +283,31 @@ def take_over(by: str, yes: bool, as_json: bool) -> None:
 @click.option("--duration-s", type=Time("s", int_range(MAINTENANCE_TIME)), default=MAINTENANCE_TIME.schema["default"],
               show_default=True, help="From {minimum} to {maximum} s.".format_map(MAINTENANCE_TIME.schema))
 def maintenance(switch: str, duration_s: int, as_json: bool) -> None:
-    """Keep this gateway from taking over while somebody works on it."""
+    """Switch maintenance on or off.
+
+    A gateway in maintenance does not take over. If it is active, it fails over first.
+    """
     answer = call("maintenance", on=True, duration_s=duration_s) if switch == "on" else call("maintenance", on=False)
     if as_json:
         return print_json(answer)
-    say(_("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"])) if answer["on"]
-               else _("Maintenance is off."))
+    say(f"Maintenance is on for {words.duration(answer['left_s'])}." if answer["on"] else "Maintenance is off.")
 
 
 @command
 def promise(as_json: bool) -> None:
-    """Say how long nobody, or two gateways, may have the address when something breaks."""
+    """Show the longest outage for each fault."""
     held = call("settings")
     site = text_promise.site_of(call("status"), held["settings"] if held["formed"] else None)
     if as_json:
         return print_json(text_promise.as_dict(site, held["formed"]))
     timing = site.timing
     if not held["formed"]:
-        say(_("This gateway is not in a cluster. With the usual settings:"))
-    say(_("Heartbeats each %(ms)s ms, a lease of %(s)s s. At the worst:",
-          ms=f"{timing.interval_s * 1000:.0f}", s=f"{timing.lease_s:.0f}"))  # fmt: skip
+        say("This gateway is not in a cluster. With the default settings:")
+    say(f"Guarantees with heartbeats every {timing.interval_s * 1000:.0f} ms and a lease of {timing.lease_s:.0f} s:")
     for entry in text_promise.promises(site):
         sign = "!" if entry.endless else " "
         say(f"{sign} {entry.title}")
-        say("    " + _("nobody answers: %(none)s; two have the address: %(two)s", none=entry.none, two=entry.two))
+        say(f"    longest outage: {entry.none}; longest split-brain: {entry.two}")
         say(f"    {entry.why}")
     for text in (*text_promise.limits(site), *text_promise.conditions(site)):
         say(f"- {text}")

@@ -50,15 +50,15 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
     yield "role", "gauge", "1 for the role that this gateway has.", [
         ({"role": role}, int(node["role"] == role)) for role in _ROLES
     ]
-    yield "role_seconds", "gauge", "Since when it has this role, s.", [({}, float(node["since_s"]))]
+    yield "role_seconds", "gauge", "Time in the current role, s.", [({}, float(node["since_s"]))]
     yield "takeovers_total", "counter", "Take-overs in this cluster so far, by either gateway (the term).", [
         ({}, node["term"])
     ]
-    yield "ready", "gauge", "Whether a fail-over would work now.", [({}, int(status["readiness"]["ready"]))]
+    yield "ready", "gauge", "Whether a failover would work now.", [({}, int(status["readiness"]["ready"]))]
     yield "maintenance", "gauge", "Whether this gateway is in maintenance.", [
         ({}, int(node["maintenance_left_s"] is not None))
     ]
-    yield "peer_heard_seconds", "gauge", "Since the other gateway was heard last, s.", [
+    yield "peer_heard_seconds", "gauge", "Time since the last heartbeat of the other gateway, s.", [
         ({}, _seconds(peer and peer["heard_ms"]))
     ]
     yield "alarms", "gauge", "Alarms at present, by severity.", [
@@ -74,7 +74,7 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
     ]
     yield from _data(status["data"] or {})
     yield from _jobs(status["jobs"])
-    yield "events_total", "counter", "What the heartbeat counts, such as messages and refusals.", [
+    yield "events_total", "counter", "Counters of the heartbeat, such as messages and refusals.", [
         ({"what": what}, count) for what, count in sorted(status["counters"].items())
     ]
     yield "certificate_expires_timestamp_seconds", "gauge", "When a gateway's certificate ends, s since 1970.", [
@@ -85,7 +85,7 @@ def _metrics(status: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sa
     yield "arbiter_answers", "gauge", "Whether the arbiter answers this gateway.", [
         ({}, int(arbiter["answers"]) if arbiter else None)
     ]
-    yield "arbiter_granted", "gauge", "Whether this gateway serves by the arbiter's word alone.", [
+    yield "arbiter_granted", "gauge", "Whether this gateway serves on the arbiter's grant alone.", [
         ({}, int(arbiter["word"] == "granted") if arbiter else None)
     ]
     yield "notifications_waiting", "gauge", "Notifications that wait to be sent.", [
@@ -101,7 +101,7 @@ def _paths(paths: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list
     yield "path_up", "gauge", "Whether heartbeats come over a path.", [
         (label, int(path["state"] == "up")) for label, path in named
     ]
-    yield "path_heard_seconds", "gauge", "Since the last heartbeat over a path, s.", [
+    yield "path_heard_seconds", "gauge", "Time since the last heartbeat over a path, s.", [
         (label, _seconds(path["heard_ms"])) for label, path in named
     ]
     yield "path_rtt_seconds", "gauge", "Round trip over a path, s.", [
@@ -118,7 +118,7 @@ def _data(data: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]
         yield "data_synchronous", "gauge", "Whether writes are confirmed by both gateways.", [
             ({}, int(bool(data.get("synchronous"))))
         ]
-        yield "data_degraded_seconds", "gauge", "Since when writes are confirmed by this gateway only, s.", [
+        yield "data_degraded_seconds", "gauge", "How long writes have been confirmed by this gateway only, s.", [
             ({}, data.get("degraded_since_s"))
         ]
     yield "replication_lag_bytes", "gauge", "WAL that the other gateway has not applied yet, bytes.", [
@@ -130,7 +130,7 @@ def _data(data: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]
     yield "replication_brake_seconds", "gauge", "Delay of each write while the other gateway catches up, s.", [
         ({}, _seconds(follower.get("brake_ms")))
     ]
-    yield "replication_streaming", "gauge", "Whether the other gateway follows.", [
+    yield "replication_streaming", "gauge", "Whether the other gateway replicates.", [
         ({}, int(bool(follower["streaming"])) if "streaming" in follower else None)
     ]
     yield "quarantine_waiting", "gauge", "Changes that wait in quarantine.", [
@@ -139,7 +139,7 @@ def _data(data: Mapping[str, Any]) -> Iterator[tuple[str, str, str, list[Sample]
 
 
 def _jobs(jobs: list[Mapping[str, Any]]) -> Iterator[tuple[str, str, str, list[Sample]]]:
-    yield "job_last_run_seconds", "gauge", "Since a job of the agent began last, s.", [
+    yield "job_last_run_seconds", "gauge", "Time since a job of the agent last started, s.", [
         ({"job": job["name"]}, job["last_run_s"]) for job in jobs
     ]
     yield "job_took_seconds", "gauge", "How long its last run took, s.", [

@@ -160,7 +160,7 @@ class Bench:
     def _failover(self, gateway: Gateway, _cable: str) -> None:
         if gateway.name in self._frozen:
             raise Refused("A frozen agent cannot be asked for anything.")
-        self._blame("Fail-over requested")
+        self._blame("Failover requested")
         gateway.call("failover")
 
     def _mend(self) -> None:
