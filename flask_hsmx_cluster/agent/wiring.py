@@ -37,6 +37,7 @@ from ..services.manager import ServicesManager
 from ..settings.manager import SettingsManager
 from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
+from .active_gateway import ActiveGateway
 from .cluster import Cluster
 from .config import AgentConfig
 from .event_log import AlarmLog
@@ -89,6 +90,7 @@ class Agent(ABC):
         self._seen_heads: Heads | None = None
         self._cluster = Cluster(config, store, heartbeat, hand)
         self._rpc = PeerRPC(self._cluster, post)
+        self._active = ActiveGateway(self._rpc, heartbeat.snapshot)
         self._path_mtu = PathMtu(self._cluster, self._rpc, soon)
         self._data = ReplicationManager(self._cluster, self._rpc, link, heartbeat.listen_to_children) if link else None
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())

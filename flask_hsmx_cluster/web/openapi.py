@@ -75,6 +75,7 @@ SCHEMAS: dict[str, Schema] = {
         evidence=many(TEXT), node=TEXT, user=TEXT,
     ),
     "Status": of(
+        {"active": maybe(of(id=TEXT, name=TEXT, since_s=maybe(NUMBER), why=TEXT)), "next_step": TEXT},
         node=of(id=TEXT, name=TEXT, role={"type": "string", "enum": ["standalone", "passive", "active"]},
                 since_s=NUMBER, why=TEXT, phase=TEXT, phase_text=TEXT, maintenance_left_s=maybe(NUMBER),
                 health=many(of(key=TEXT, text=TEXT)), firmware=TEXT, version=TEXT, protocol=WHOLE),
