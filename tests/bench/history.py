@@ -1,0 +1,71 @@
+"""The history after 5,000 events and 30 days of samples on each gateway: time to draw, and space on disk.
+
+Two real agents without a network, and the real pages behind a control socket. ``strip`` is the 30-day strip right after
+a new sample, from the request to the HTML; ``strip_cached`` is the next request. ``minute`` is the processor time of
+one gateway's two jobs in a minute, including the other gateway's answer.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import HSMXCluster
+from tests.unit.gateways import World, in_memory, without_real_links
+from tests.unit.history.pair import Pair, fill_month
+from tests.web.fake_agent import FakeAgent
+
+from .results import Results
+
+UNITS = {"strip": "ms", "strip_cached": "ms", "strip_size": "kB", "history_page": "ms", "incident_page": "ms",
+         "minute": "ms", "file": "kB"}  # fmt: skip
+
+
+def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) -> None:
+    """Do so many runs, less those that have been done."""
+    if (left := runs - min(map(results.count, cases))) <= 0:
+        return
+    with (
+        pytest.MonkeyPatch.context() as monkeypatch, in_memory() as root, tempfile.TemporaryDirectory() as state,
+        FakeAgent().listening(Path(state) / "agent.sock") as agent,
+    ):  # fmt: skip
+        without_real_links(monkeypatch)
+        world = World(root)
+        world.form()
+        pair = Pair(world, monkeypatch)
+        fill_month(pair, events=5000)
+        for verb in ("history", "incident", "graphs"):
+            setattr(agent, f"verb_{verb}", partial(pair.ask, "A", verb))
+        app = Flask("firmware")
+        app.config.update(SECRET_KEY="bench", HSMX_CLUSTER_STATE_DIR=state, HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03")
+        HSMXCluster(app, permission=lambda _action: True)
+
+        def get(path: str) -> bytes:
+            response = app.test_client().get(f"/network/cluster/history{path}")
+            assert response.status_code == 200, response.text
+            return response.data
+
+        link = pair.ask("A", "incident")["id"]
+        for path in ("/strip", "", f"/incidents/{link}"):  # compiles the templates
+            get(path)
+        for _ in range(left):
+            figures = {"minute": _ms(partial(pair.run, 1), time.process_time) / 2}
+            for case, path in (("strip", "/strip?span=month"), ("strip_cached", "/strip?span=month"),
+                               ("history_page", "?span=month"), ("incident_page", f"/incidents/{link}")):  # fmt: skip
+                figures[case] = _ms(partial(get, path), time.perf_counter)
+            figures["strip_size"] = len(get("/strip?span=month")) / 1000
+            figures["file"] = world.a.service._history.archive.path.stat().st_size / 1000
+            results.add({case: figures[case] for case in cases})
+        world.close()
+
+
+def _ms(work: Callable[[], object], clock: Callable[[], float]) -> float:
+    began = clock()
+    work()
+    return (clock() - began) * 1000
