@@ -13,6 +13,8 @@ from typing import Any, Literal
 from .decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from .firewall.rules import MOST_PEERS
 from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
+from .rehearsal.sheet import SHEET_ID
+from .rehearsal.window import DAYS, MAX_ZONE, TIME_OF_DAY
 from .settings.model import CONFIRM_WITHIN_S
 
 #: A JSON Schema.
@@ -191,6 +193,20 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
          {"on": BOOLEAN, "duration_s": MAINTENANCE_TIME}),
     Verb("restart", ADMINISTER, 5, "POST agent/restart", "Restart the agent; addresses and role stay",
          {"within_s": RESTART_TIME}),
+    # Rehearsals
+    Verb("rehearsal", VIEW, 5, "GET rehearsal", "Whether a rehearsal can begin, the weekly window and the sheets"),
+    Verb("rehearsal_sheet", VIEW, 5, "GET rehearsal/sheet", "The sheet of a rehearsal",
+         {"id": matching(f"^({SHEET_ID})?$").optional(description="Empty: the newest.", default="")}),
+    Verb("rehearsal_begin", ADMINISTER, 45, "POST rehearsal/begin", "Begin a rehearsal; it answers before the failover",
+         {"fail_back": BOOLEAN.optional(description="Default: true, unless the preferred gateway is due.")},
+         patient=True),
+    Verb("rehearsal_stop", ADMINISTER, 10, "POST rehearsal/stop", "Stop the rehearsal", patient=True),
+    Verb("rehearsal_allow", ADMINISTER, 20, "POST rehearsal/allow", "Allow a rehearsal each week",
+         {"day": choice(*DAYS), "time": matching(f"^{TIME_OF_DAY}$"), "zone": text(MAX_ZONE, description="IANA name."),
+          "fail_back": BOOLEAN.optional(default=True)}, patient=True),
+    Verb("rehearsal_disallow", ADMINISTER, 20, "POST rehearsal/disallow", "Withdraw the weekly window", patient=True),
+    Verb("rehearsal_dismiss", ADMINISTER, 20, "POST rehearsal/dismiss", "End the alarm of a failed rehearsal",
+         patient=True),
     # Renewal, PPPoE, notifications, files
     Verb("renewal", VIEW, 5, "GET renewal", "Certificates, versions and a renewal that is under way"),
     Verb("renewal_look", ADMINISTER, 20, "POST renewal/look", "Read both certificates again", patient=True),

@@ -252,6 +252,27 @@ class AgentAPI(AgentStatus, DataVerbs):
     def files_allow(self, tree: str) -> dict[str, Any]:
         return self._declared_files().allow(tree)
 
+    def rehearsal(self) -> dict[str, Any]:
+        return self._rehearsals.overview()
+
+    def rehearsal_sheet(self, id: str = "") -> dict[str, Any]:
+        return self._rehearsals.sheet(id)
+
+    def rehearsal_begin(self, fail_back: bool | None = None) -> dict[str, Any]:
+        return self._rehearsals.begin(fail_back)
+
+    def rehearsal_stop(self) -> dict[str, Any]:
+        return self._rehearsals.stop()
+
+    def rehearsal_allow(self, day: str, time: str, zone: str, fail_back: bool = True) -> dict[str, Any]:
+        return self._rehearsals.allow(day, time, zone, fail_back)
+
+    def rehearsal_disallow(self) -> dict[str, Any]:
+        return self._rehearsals.disallow()
+
+    def rehearsal_dismiss(self) -> dict[str, Any]:
+        return self._rehearsals.dismiss()
+
     def renewal(self) -> dict[str, Any]:
         return self._renewal.status()
 

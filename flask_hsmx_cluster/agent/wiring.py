@@ -29,6 +29,7 @@ from ..peer.path_mtu import PathMtu
 from ..peer.rpc import PeerRPC
 from ..pppoe.manager import PPPOE_JOB, PPPoEManager
 from ..preflight.runner import LocalPreflight
+from ..rehearsal.manager import RehearsalManager
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
@@ -110,6 +111,9 @@ class Agent(ABC):
         self._files = FilesManager(self._cluster, self._rpc, files, soon) if files and config.files else None
         data_alarms = self._data.alarms if self._data else list
         self._renewal = RenewalManager(self._cluster, self._rpc, data_alarms, soon)
+        self._rehearsals = RehearsalManager(
+            self._cluster, self._rpc, self.status, self._hand_over, self._data_admin, soon
+        )
         self._creator = Creator(self._cluster, self._rpc, self._data)
         self._joining = Joining(self._cluster, self._rpc, post, self._data)
         self._leaving = Leaving(self._cluster, self._rpc, self._creator, self._hand_over)
@@ -118,7 +122,7 @@ class Agent(ABC):
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
         managers = (self._path_mtu, self._firewall, self._notifier, self._renewal, self._data, self._services,
-                    self._pppoe, self._conntrack, self._files, self._history, arbiter)  # fmt: skip
+                    self._pppoe, self._conntrack, self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager

@@ -11,6 +11,7 @@ from ..installation import cli as installation_cli
 from ..networks import cli as networks_cli
 from ..notify import cli as notify_cli
 from ..pppoe import cli as pppoe_cli
+from ..rehearsal import cli as rehearsal_cli
 from ..renewal import cli as renewal_cli
 from ..replication import cli as replication_cli
 from ..replication.quarantine import cli as quarantine_cli
@@ -21,5 +22,6 @@ from .base import cluster
 
 __all__ = [
     "agent", "cluster", "files_cli", "firewall_cli", "history_cli", "installation_cli", "networks_cli", "notify_cli",
-    "operate", "pppoe_cli", "quarantine_cli", "renewal_cli", "replication_cli", "services_cli", "settings_cli",
+    "operate", "pppoe_cli", "quarantine_cli", "rehearsal_cli", "renewal_cli", "replication_cli", "services_cli",
+    "settings_cli",
 ]  # fmt: skip

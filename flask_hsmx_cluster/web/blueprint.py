@@ -14,6 +14,7 @@ from ..interfaces import web as interfaces_web
 from ..networks import web as networks_web
 from ..notify import web as notify_web
 from ..pppoe import web as pppoe_web
+from ..rehearsal import web as rehearsal_web
 from ..renewal import web as renewal_web
 from ..replication import web as replication_web
 from ..replication.quarantine import web as quarantine_web
@@ -36,7 +37,7 @@ def create_blueprint() -> Blueprint:
     blueprint.context_processor(_template_names)
     for module in (
         views, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web, firewall_web,
-        pppoe_web, notify_web, renewal_web, promise, api, replication_web, openapi, monitoring, peer,
+        pppoe_web, notify_web, rehearsal_web, renewal_web, promise, api, replication_web, openapi, monitoring, peer,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

@@ -44,6 +44,12 @@ def by_name(schema: Schema) -> Schema:
 
 _VALUES = maybe(by_name(maybe(TEXT)))
 _LINK = of(kind={"type": "string", "enum": ["sync", "backup", "service"]}, ends=by_name(ref("LinkEnd")))
+_SHEET = of(
+    id=TEXT, number=WHOLE, began_at=TEXT, ended_at=maybe(TEXT), by=TEXT, weekly=FLAG, fail_back=FLAG, first=TEXT,
+    second=TEXT, active=TEXT, result={"type": "string", "enum": ["running", "passed", "failed", "stopped"]}, step=TEXT,
+    failed_step=maybe(TEXT), cause=TEXT, remedy=TEXT, longest_outage=maybe(ref("Outage")), shared=FLAG,
+    data=maybe(of(equal=FLAG, tables=WHOLE, rows=WHOLE, unsettled=WHOLE, differing=many(TEXT))),
+)  # fmt: skip
 
 #: Named schemas.
 SCHEMAS: dict[str, Schema] = {
@@ -104,6 +110,18 @@ SCHEMAS: dict[str, Schema] = {
     "Incident": of(
         id=TEXT, at=TEXT, failover=FLAG, takeovers=WHOLE, severity=TEXT, kind=TEXT, node=TEXT, text=TEXT,
         outage=maybe(of(ms=WHOLE, until={"type": "string", "enum": ["announcement", "decision"]}, node=TEXT)),
+    ),
+    "Rehearsals": of(
+        obstacles=many(ref("Finding")), running=maybe(TEXT), alarm=maybe(TEXT), window=maybe(ref("Window")),
+        plan=maybe(of(first=TEXT, second=TEXT, preferred=TEXT, fail_back=FLAG, shared=FLAG)), sheets=many(_SHEET),
+    ),
+    "Window": of(day=TEXT, time=TEXT, zone=TEXT, fail_back=FLAG, by=TEXT, allowed_at=TEXT, opens_at=maybe(TEXT)),
+    "Outage": of(
+        address=TEXT, port=TEXT, method=maybe(TEXT), ms=maybe(NUMBER), resolution_ms=maybe(NUMBER), ended=FLAG,
+    ),
+    "Sheet": of(
+        **_SHEET["properties"], services=many(of(gateway=TEXT, kind=TEXT, name=TEXT, state=TEXT, problem=TEXT)),
+        moves=many(of(to=TEXT, took_ms=NUMBER, outages=many(ref("Outage")))),
     ),
     "Checks": of(findings=many(ref("Finding")), checked=many(of(key=TEXT, text=TEXT, ok=FLAG))),
     "Promise": of(
@@ -201,6 +219,10 @@ _ANSWERS: dict[str, Schema] = {
     "aside": ref("Aside"),
     "aside_delete": ref("AsideSet"),
     **dict.fromkeys(("create", "pairing_code"), ref("Code")),
+    "rehearsal": ref("Rehearsals"),
+    "rehearsal_dismiss": of(dismissed=TEXT, delivered=FLAG),
+    **dict.fromkeys(("rehearsal_sheet", "rehearsal_begin", "rehearsal_stop"), ref("Sheet")),
+    **dict.fromkeys(("rehearsal_allow", "rehearsal_disallow"), of(window=maybe(ref("Window")), delivered=FLAG)),
     **dict.fromkeys(("renewal", "renewal_look", "renewal_begin", "renewal_end"), ref("Renewal")),
     **dict.fromkeys(("sweep", "swept", "sweep_stop"), ref("Sweep")),
     **dict.fromkeys(("verify", "verified"), ref("Comparison")),

@@ -137,6 +137,8 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
         ("failover", {}), ("failover", {}), ("maintenance", {"on": True}), ("maintenance", {"on": False}),
         ("renewal/begin", {"kind": "certificate"}), ("renewal/look", {}), ("renewal/end", {}),
+        ("rehearsal/allow", {"day": "tuesday", "time": "04:00", "zone": "UTC"}), ("rehearsal/disallow", {}),
+        ("rehearsal/begin", {}), ("rehearsal/stop", {}), ("rehearsal/dismiss", {}),
         ("data/verify", {}), ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
         ("data/quarantine/sweep-stop", {}), ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),
         ("data/quarantine/discard", {"ids": [1]}), ("data/aside/delete", {"name": "hsmx_cluster_aside"}),
