@@ -1,0 +1,158 @@
+"""Rehearsals on a real cluster. The sheet's outages are printed next to what a pinging guest saw (``pytest -s``)."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from sample_app.lab.measure import Pinger
+from tests.bench.guests import hotel_with_portal
+
+from .hotel import Writers, connect, hotel, in_order, needs_postgres, sell, wait_until
+
+pytestmark = needs_postgres
+PATIENCE_S = 120
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with hotel() as lab:
+        yield lab
+
+
+def begin(gateway: Gateway, **wish: Any) -> None:
+    wait_until(lambda: not gateway.call("rehearsal")["obstacles"], lambda: str(gateway.call("rehearsal")))
+    gateway.call("rehearsal_begin", **wish)
+
+
+def ended(gateway: Gateway) -> dict[str, Any]:
+    wait_until(lambda: gateway.call("rehearsal_sheet")["result"] != "running", timeout_s=PATIENCE_S)
+    return gateway.call("rehearsal_sheet")
+
+
+def ready(lab: Lab) -> Gateway:
+    """Return the active gateway once both would begin a rehearsal."""
+    active = wait_for_roles(lab)
+    wait_until(lambda: not any(gateway.call("rehearsal")["obstacles"] for gateway in lab.gateways))
+    return active
+
+
+def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
+    """Rehearse, print both figures of each failover, and return the sheet."""
+    active = ready(lab)
+    with Pinger(lab.client, lab.virtual_ip) as guest:
+        guest.wait_for_reply(time.monotonic())
+        begin(lab.other(active))
+        sheet = ended(active)
+        guest.wait_for_reply(time.monotonic())
+        replies = sorted(guest.replies())
+    gaps = [round((then.answered - first.answered) * 1000, 1)
+            for first, then in pairwise(replies) if then.number > first.number + 1]
+    print(f"\nguest, gaps with lost pings: {gaps} ms")
+    for move in sheet["moves"]:
+        print("sheet:", *(f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
+                          for one in move["outages"]))  # fmt: skip
+    assert (sheet["result"], sheet["active"]) == ("passed", active.node_name), sheet
+    assert active.role() == "active" and len(sheet["moves"]) == 2
+    return sheet
+
+
+@contextlib.contextmanager
+def dropping(gateway: Gateway, what: str) -> Iterator[None]:
+    rules = f"table inet fault {{ chain input {{ type filter hook input priority 0; {what} drop; }}; }}"
+    gateway.namespace.run("nft", rules)
+    try:
+        yield
+    finally:
+        gateway.namespace.run("nft", "delete table inet fault")
+
+
+def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> None:
+    with connect(in_order(lab)) as connection:
+        sell(connection)
+    sheet = rehearse_while_pinging(lab)
+    for move in sheet["moves"]:
+        assert [(one["address"], one["ended"]) for one in move["outages"] if one["ms"] is not None] == [
+            (lab.virtual_ip, True), (lab.virtual_ip6, True)]  # fmt: skip
+    assert sheet["data"]["equal"] and sheet["data"]["rows"] > 0
+    wait_until(lambda: lab.b.call("rehearsal_sheet") == lab.a.call("rehearsal_sheet"))
+
+
+@pytest.mark.thorough
+def test_it_passes_while_vouchers_are_sold(lab: Lab) -> None:
+    in_order(lab)
+    with Writers(lab, count=1):
+        assert rehearse_while_pinging(lab)["data"]["equal"]
+
+
+@pytest.mark.thorough
+def test_arp_and_neighbour_discovery_stand_in_for_pings_that_a_firewall_drops(lab: Lab) -> None:
+    in_order(lab)
+    rules = "icmp type echo-request ip saddr { 10.0.0.1, 10.0.0.2 } drop; icmpv6 type echo-request"
+    with dropping(lab.a, rules), dropping(lab.b, rules):
+        sheet = rehearse_while_pinging(lab)
+    assert {one["method"] for move in sheet["moves"] for one in move["outages"]} == {"neighbour"}
+
+
+@pytest.mark.thorough
+def test_the_role_goes_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
+    in_order(lab)
+    active = ready(lab)
+    with dropping(lab.other(active), f"ip daddr {lab.virtual_ip}"):
+        begin(active, fail_back=False)
+        sheet = ended(active)
+    assert (sheet["result"], sheet["active"]) == ("failed", active.node_name), sheet
+    assert not sheet["moves"][0]["outages"][0]["ended"]
+    assert "rehearsal" in [alarm["key"] for alarm in active.call("status")["alarms"]]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("victim", ["conductor", "other"])
+def test_a_power_cut_ends_it_as_failed_and_guests_are_served(lab: Lab, victim: str) -> None:
+    in_order(lab)
+    active = ready(lab)
+    dead = active if victim == "conductor" else lab.other(active)
+    begin(active)
+    wait_until(lambda: active.role() == "passive")
+    lab.faults.power_off(dead)
+    sheet = ended(lab.other(dead))
+    print(sheet["cause"])
+    assert sheet["result"] == "failed"
+    with Pinger(lab.client, lab.virtual_ip) as guest:
+        guest.wait_for_reply(time.monotonic())
+    in_order(lab)
+    wait_until(lambda: ended(dead) == ended(lab.other(dead)), timeout_s=PATIENCE_S)
+    assert ended(dead)["result"] == "failed"
+
+
+@pytest.mark.thorough
+def test_the_weekly_window_opens(lab: Lab) -> None:
+    in_order(lab)
+    active = ready(lab)
+    lab.other(active).cli("rehearsal", "allow", *time.strftime("%A %H:%M", time.gmtime()).split(), "--zone", "UTC")
+    wait_until(lambda: any(one["weekly"] for one in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)
+    assert ended(active)["result"] == "passed"
+
+
+@pytest.mark.thorough
+def test_a_virtual_mac_is_measured() -> None:
+    with Lab(sync="switch", backup="switch") as lab:
+        lab.virtual_ip_options = ",virtual-mac"
+        lab.start()
+        form(lab, "--boot-hold-s", "1")
+        sheet = rehearse_while_pinging(lab)
+    assert all(one["ms"] is not None for move in sheet["moves"] for one in move["outages"])
+
+
+@pytest.mark.thorough
+def test_the_portals_services_and_guest_checks_are_on_the_sheet() -> None:
+    with hotel_with_portal() as machines:
+        sheet = rehearse_while_pinging(machines.lab)
+    assert {(row["gateway"], row["kind"]) for row in sheet["services"]} >= {
+        (name, kind) for name in (sheet["first"], sheet["second"]) for kind in ("service", "guest_check")}  # fmt: skip

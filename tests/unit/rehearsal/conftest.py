@@ -1,0 +1,12 @@
+from __future__ import annotations
+
+import pytest
+
+from .stage import Stage
+
+
+@pytest.fixture
+def stage(world, monkeypatch):
+    stage = Stage(world, monkeypatch)
+    yield stage
+    stage.finish()

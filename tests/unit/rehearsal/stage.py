@@ -1,0 +1,94 @@
+"""Two whole agents that rehearse. Only the wire to the guests and the waiting times are replaced."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from flask_hsmx_cluster.rehearsal import gateways, manager, run
+from flask_hsmx_cluster.rehearsal.outage import Span
+
+from ...waiting import within
+from ..gateways import World
+
+
+class Stage:
+    """:ivar mute: names of gateways that give guests no answer.
+    :ivar go: the rehearsal waits after its first failover while this is cleared.
+    :ivar now: the wall clock of both gateways, if set.
+    """
+
+    def __init__(self, world: World, monkeypatch) -> None:
+        self.world, self.mute, self.go, self.now = world, set(), threading.Event(), None
+        self.go.set()
+        stage, look_at_services = self, run.Run._look_at_services
+
+        class Prober:
+            delay_s = None
+
+            def __init__(self, wanted, token, active):
+                self._active, self._began = active, run.boot_time_s()
+                self._records = [replace(target.record, method="ping") for target in wanted]
+
+            def stop(self): ...
+
+            def records(self):
+                began = self._began
+                span = Span(began + 0.02, began + 2) if self._active else Span(began - 1, began)
+                spans = () if self._active and stage.active() in stage.mute else (span,)
+                return [replace(record, spans=spans, until=began + 2) for record in self._records]
+
+        class Clock(datetime):
+            @classmethod
+            def now(cls, tz=None):
+                return stage.now or datetime.now(UTC)
+
+        def held(*arguments):
+            stage.go.wait()
+            look_at_services(*arguments)
+
+        monkeypatch.setattr(gateways, "Prober", Prober)
+        monkeypatch.setattr(gateways, "ports_now", list)
+        monkeypatch.setattr(manager, "datetime", Clock)
+        monkeypatch.setattr(run.Run, "_look_at_services", held)
+        for name in ("LEAD_S", "POLL_S", "STEADY_S", "ANSWER_S", "RETURN_S", "SERVICES_S", "READY_S"):
+            monkeypatch.setattr(run, name, 0.01)
+
+    def active(self) -> str:
+        return next((name for name, one in self.world.gateways.items() if one.heartbeat.role == "active"), "")
+
+    def service(self, name: str):
+        return self.world.gateways[name].service
+
+    def tend(self, name: str) -> str:
+        return self.service(name).periodic_jobs()["rehearsal"][1]()
+
+    def begin_and_hold(self) -> dict:
+        self.go.clear()
+        sheet = self.service("A").rehearsal_begin()
+        assert within(2, lambda: self.service("A").rehearsal_sheet()["step"] == "services")
+        self.tend("A")
+        return sheet
+
+    def finish(self) -> None:
+        self.go.set()
+        for thread in threading.enumerate():
+            if thread.name == "rehearsal":
+                thread.join(60)
+
+    def ended(self, name: str = "A") -> dict:
+        self.finish()
+        return self.service(name).rehearsal_sheet()
+
+    def rehearse(self, name: str = "A", **wish) -> dict:
+        self.service(name).rehearsal_begin(**wish)
+        return self.ended(name)
+
+    def alarms(self, name: str) -> list[str]:
+        return [alarm["text"] for alarm in self.service(name).status()["alarms"] if alarm["key"] == "rehearsal"]
+
+    def change_status(self, name: str, **changes) -> None:
+        """Let the rehearsal see another status of a gateway."""
+        service = self.service(name)
+        service._rehearsals._status = service._rehearsals._here._status = lambda: {**service.status(), **changes}

@@ -1,0 +1,59 @@
+"""The logbook: merging, bounds, and the disk."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS, Book, Logbook
+from flask_hsmx_cluster.rehearsal.window import Window
+from flask_hsmx_cluster.sentence import Sentence
+
+from .examples import sheet
+
+WINDOW = Window("tuesday", "04:00", "UTC", True, "anna", "2026-01-01T00:00:00+00:00")
+
+
+def test_two_copies_merge_alike_in_either_order():
+    one = Book("c", WINDOW, 5, ("2026-05-26T04:00:00+00:00",), 0, (sheet(2, result="running", revision=2), sheet(1)))
+    other = Book("c", None, 5, ("2026-06-02T04:00:00+00:00",), 1, (sheet(3), sheet(2)))
+    merged = one.merged(other)
+    assert merged == other.merged(one)
+    assert merged.window is None and len(merged.used) == 2 and merged.dismissed == 1
+    assert merged.sheets == (sheet(3), sheet(2), sheet(1))
+
+
+def test_only_the_newest_sheets_are_kept():
+    book = Book("c", sheets=tuple(map(sheet, range(MAX_SHEETS, 0, -1)))).merged(Book("c", sheets=(sheet(99),)))
+    assert [kept.number for kept in book.sheets] == [99, *range(MAX_SHEETS, 1, -1)]
+
+
+def test_a_failure_alarms_until_one_passes_or_it_is_dismissed():
+    failed = sheet(1, result="failed")
+    assert Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).alarming() == failed
+    assert Book("c", sheets=(sheet(2), failed)).alarming() is None
+    assert Book("c", dismissed=1, sheets=(failed,)).alarming() is None
+    assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).alarming().number == 2
+
+
+def test_it_survives_a_restart_with_the_keys_of_its_sentences_but_not_a_new_cluster(tmp_path):
+    book = Book("c", WINDOW, 1, sheets=(sheet(cause=Sentence("%(name)s is gone.", name="B")),))
+    Logbook(tmp_path / "book", lambda: "c").add(book)
+    found = Logbook(tmp_path / "book", lambda: "c").book
+    assert found == book and found.sheets[0].cause.key == "%(name)s is gone."
+    assert Logbook(tmp_path / "book", lambda: "another").book == Book("another")
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"cluster_id": "c", "sheets": [{}]}', b"[" * 100_000],
+                         ids=range(5))  # fmt: skip
+def test_a_damaged_file_counts_as_empty(tmp_path, content):
+    (tmp_path / "book").write_bytes(content)
+    assert Logbook(tmp_path / "book", lambda: "c").book == Book("c")
+
+
+def test_without_a_disk_a_decision_is_refused_and_a_result_stays_in_memory(tmp_path):
+    logbook = Logbook(tmp_path / "gone" / "book", lambda: "c")
+    with pytest.raises(RequestRefused, match="cannot be written"):
+        logbook.add(Book("c", WINDOW, 1), durable=True)
+    logbook.add(Book("c", sheets=(sheet(),)))
+    assert logbook.book == Book("c", sheets=(sheet(),))

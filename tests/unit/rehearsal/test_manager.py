@@ -1,0 +1,244 @@
+"""Rehearsals between two whole agents: the steps, what cuts them short, and the weekly window."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster import user
+from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.rehearsal import manager
+from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
+
+from ..gateways import ENDS_OF_B
+from .examples import sheet as example
+
+OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
+
+
+@pytest.mark.parametrize("asked", "AB")
+def test_it_fails_over_and_back_and_both_gateways_keep_the_sheet(stage, world, asked):
+    with user.acting("anna"):
+        sheet = stage.rehearse(asked)
+    assert (sheet["result"], sheet["by"], sheet["active"], stage.active()) == ("passed", "anna", "A", "A")
+    assert [move["to"] for move in sheet["moves"]] == ["B", "A"]
+    assert sheet["longest_outage"]["address"] == "10.0.0.100"
+    assert world.restart("A").service.rehearsal_sheet() == world.restart("B").service.rehearsal_sheet() == sheet
+    events = [(event["kind"], event["user"]) for event in world.a.store.events() if "rehearsal" in event["kind"]]
+    assert events == [("rehearsal_passed", "anna"), ("rehearsal_begun", "anna")]
+
+
+def test_without_failback_the_other_gateway_stays_active(stage):
+    assert stage.rehearse(fail_back=False)["active"] == stage.active() == "B"
+
+
+def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage):
+    stage.go.clear()
+    begun = stage.service("A").rehearsal_begin()
+    assert begun["moves"] == [] and stage.service("B").rehearsal_sheet(begun["id"])["result"] == "running"
+
+
+@pytest.mark.parametrize("name", "AB")
+@pytest.mark.parametrize(("status", "words"), [
+    ({"readiness": {"ready": False, "reasons": ["B is ill."]}}, "would not work now. B is ill."),
+    ({"renewal": {"kind": "firmware"}}, "an upgrade is under way"),
+    ({"node": {"role": "passive", "name": "", "maintenance_left_s": 60}}, "in maintenance"),
+    ({"cluster": {"unconfirmed": {"revision": 3}}}, "not confirmed"),
+    ({"cluster": {"pending": True}}, "different settings"),
+])  # fmt: skip
+def test_an_obstacle_on_either_gateway_refuses_it(stage, name, status, words):
+    stage.change_status(name, **status)
+    with pytest.raises(ChecksFailed, match=words):
+        stage.service("A").rehearsal_begin()
+    assert stage.active() == "A" and stage.service("A")._rehearsals._logbook.book.sheets == ()
+
+
+def test_a_second_one_is_refused_on_both_gateways(stage):
+    stage.begin_and_hold()
+    for name in "AB":
+        with pytest.raises(ChecksFailed, match="Another rehearsal"):
+            stage.service(name).rehearsal_begin()
+
+
+def test_an_older_or_dead_gateway_refuses_it(stage, world):
+    del world.b.service._rpc._handlers["rehearsals"]
+    with pytest.raises(ChecksFailed, match="version cannot rehearse"):
+        world.a.service.rehearsal_begin()
+    assert [found["key"] for found in world.a.service.rehearsal()["obstacles"]] == ["version"]
+    world.cut = True
+    with pytest.raises(ChecksFailed, match="did not answer"):
+        world.a.service.rehearsal_begin()
+
+
+def test_a_gateway_that_leaves_guests_unanswered_loses_the_role_and_raises_an_alarm(stage):
+    stage.mute.add("B")
+    sheet = stage.rehearse(fail_back=False)
+    assert (sheet["result"], sheet["failed_step"], stage.active()) == ("failed", "failover", "A")
+    text = "Rehearsal 1 failed. 10.0.0.100 did not answer after the failover to B."
+    assert stage.alarms("A") == stage.alarms("B") == [text]
+    stage.service("B").rehearsal_dismiss()
+    assert stage.alarms("A") == stage.alarms("B") == []
+    stage.rehearse()
+    assert stage.alarms("B")
+    stage.mute.clear()
+    stage.rehearse()
+    assert stage.alarms("A") == stage.alarms("B") == []
+
+
+@pytest.mark.parametrize(("stage_name", "state", "result"), [
+    ("after_active", "runs", "good"), ("after_active", "failed", "bad"), ("after_active", "changes", "pending"),
+    ("after_passive", "runs", "pending"),
+])  # fmt: skip
+def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state, result):
+    stage.change_status("B", services={"stage": stage_name, "services": [
+        {"name": "kea", "state": state, "problem": "No pool."}]})  # fmt: skip
+    sheet = stage.rehearse(fail_back=False)
+    assert [(row["gateway"], row["name"], row["state"]) for row in sheet["services"]] == [("B", "kea", result)]
+    expected = ("", "B") if result == "good" else ("kea did not work on B. No pool.", "A")
+    assert (sheet["cause"], stage.active()) == expected
+
+
+@pytest.mark.parametrize(("table", "equal"), [
+    ({}, True), ({"equal": False, "unsettled": 2}, True), ({"equal": False, "differing": [["7"]]}, False),
+])  # fmt: skip
+def test_the_data_has_to_be_equal(stage, table, equal):
+    table = {"table": "voucher", "rows": 9, "equal": True, "differing": [], "unsettled": 0, "incomplete": False} | table
+    states = {"data_verify": {"under_way": True, "result": None},
+              "data_look": {"verify": {"under_way": False, "result": {"tables": [table]}}}}  # fmt: skip
+    stage.service("A")._rehearsals._data = SimpleNamespace(shared=True, ask_passive=states.get)
+    sheet = stage.rehearse()
+    assert (sheet["data"]["equal"], sheet["data"]["rows"]) == (equal, 9)
+    assert sheet["result"] == ("passed" if equal else "failed") and stage.active() == "A"
+
+
+def test_it_can_be_stopped_from_the_other_gateway(stage):
+    stage.begin_and_hold()
+    stage.service("B").rehearsal_stop()
+    assert stage.ended("B")["result"] == "stopped" and stage.active() == "A" and not stage.alarms("A")
+    with pytest.raises(RequestRefused, match="No rehearsal"):
+        stage.service("B").rehearsal_stop()
+
+
+def test_it_fails_if_the_other_gateway_dies(stage, world):
+    stage.begin_and_hold()
+    world.cut, world.a.heartbeat.role = True, "active"
+    sheet = stage.ended()
+    assert (sheet["result"], sheet["active"]) == ("failed", "A") and "did not answer" in sheet["cause"]
+    world.cut = False
+    world.restart("B")
+    stage.tend("B")
+    assert stage.service("B").rehearsal_sheet() == sheet
+
+
+def test_it_fails_if_the_role_moves_for_another_reason(stage):
+    stage.begin_and_hold()
+    stage.service("B").failover()
+    assert stage.ended()["cause"] == "B lost the active role during the rehearsal." and stage.active() == "A"
+
+
+def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world):
+    stage.begin_and_hold()
+    world.start("A")
+    stage.tend("A")
+    assert stage.service("B").rehearsal_sheet()["cause"] == "The agent of A was restarted during the rehearsal."
+    assert stage.active() == "B"
+
+
+def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, monkeypatch):
+    stage.begin_and_hold()
+    world.cut = True
+    monkeypatch.setattr(manager, "ABANDONED_S", 1e6)
+    assert stage.tend("B") == "a rehearsal is under way" and not stage.alarms("B")
+    monkeypatch.setattr(manager, "ABANDONED_S", 0.0)
+    stage.tend("B")
+    assert stage.alarms("B") == ["Rehearsal 1 failed. A stopped answering during the rehearsal."]
+
+
+@pytest.mark.parametrize("message", [
+    {}, {"book": [], "has": {}, "wall_s": 0}, {"book": {"cluster_id": "c", "used": ["soon"]}, "has": {}, "wall_s": 0},
+    {"book": {"cluster_id": "c", "sheets": [example().as_dict()] * (MAX_SHEETS + 1)}, "has": {}, "wall_s": 0},
+])  # fmt: skip
+def test_a_malformed_logbook_is_refused(world, message):
+    with pytest.raises(PeerUnavailable, match="cannot be read"):
+        world.a.service._rpc.ask("rehearsals", **message)
+
+
+# -- the weekly window ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def weekly(stage):
+    with user.acting("anna"):
+        assert stage.service("B").rehearsal_allow("tuesday", "04:00", "UTC", fail_back=False)["delivered"]
+    stage.now = OPEN
+    return stage
+
+
+def count(stage) -> int:
+    for name in "AB":
+        stage.tend(name)
+        stage.finish()
+    return len(stage.service("A").rehearsal()["sheets"])
+
+
+def test_a_window_is_used_once_across_failovers_restarts_and_clock_steps(weekly, world):
+    weekly.now = OPEN.replace(hour=3)
+    assert count(weekly) == 0
+    weekly.now = OPEN
+    assert count(weekly) == 1 and weekly.active() == "B"
+    assert {key: weekly.ended()[key] for key in ("weekly", "by")} == {"weekly": True, "by": "anna"}
+    world.restart("B").heartbeat.role = "active"
+    assert count(weekly) == 1
+    weekly.now = OPEN.replace(month=6, day=2)
+    assert count(weekly) == 2
+    weekly.now = OPEN
+    assert count(weekly) == 2
+
+
+def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
+    weekly.change_status("A", readiness={"ready": False, "reasons": []})
+    assert count(weekly) == 0
+    weekly.now = OPEN.replace(minute=56)
+    assert count(weekly) == count(weekly) == 1
+    assert "did not begin" in weekly.alarms("B")[0] and weekly.active() == "A"
+
+
+def test_a_window_does_not_open_by_one_gateways_wrong_clock(weekly, monkeypatch):
+    other = weekly.service("B")._rehearsals
+    message = other._message
+    monkeypatch.setattr(other, "_message", lambda book: {**message(book), "wall_s": 0})
+    assert "clocks differ" in weekly.tend("A") and weekly.active() == "A"
+
+
+def test_a_withdrawal_that_the_active_gateway_missed_still_holds(weekly, world):
+    world.cut = True
+    assert not weekly.service("B").rehearsal_disallow()["delivered"]
+    world.cut = False
+    assert count(weekly) == 0 and weekly.service("A").rehearsal()["window"] is None
+
+
+@pytest.mark.parametrize(("preferred", "left_s", "ends_on"), [("A", None, "A"), ("B", 300, "B"), ("B", None, "A")])
+def test_a_weekly_rehearsal_does_not_defeat_the_preference(weekly, world, preferred, left_s, ends_on):
+    weekly.change_status("A", preference={"node": world.gateways[preferred].store.node_id, "left_s": left_s})
+    assert count(weekly) == 1 and weekly.active() == ends_on
+
+
+def test_a_gateway_that_joins_with_an_empty_disk_gets_window_and_sheets(weekly, world):
+    world.a.service._rehearsals._add(sheets=tuple(map(example, range(1, MAX_SHEETS + 1))))
+    world.b.service.leave()
+    Path(world.b.config.state_dir, "rehearsals.json").unlink()
+    world.restart("B").service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
+    weekly.tend("B")
+    found = weekly.service("B").rehearsal()
+    assert found["window"]["by"] == "anna" and len(found["sheets"]) == MAX_SHEETS
+
+
+def test_an_idle_agent_wakes_once_a_minute_and_sends_nothing(weekly, world):
+    weekly.now = OPEN.replace(day=27)
+    count(weekly)
+    posted = len(world.posted)
+    count(weekly)
+    assert len(world.posted) == posted and weekly.service("A").periodic_jobs()["rehearsal"][0]() == 60

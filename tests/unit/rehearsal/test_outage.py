@@ -1,0 +1,83 @@
+"""Two records, each in its own clock, make one outage."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, Offset, Record, Recorder, outage
+from flask_hsmx_cluster.rehearsal.sheet import Move, Outage
+
+from .examples import sheet
+
+
+def recorded(answered, clock_s=0.0, method="ping", every_ms=2, until_ms=3000, stalled=()):
+    """Ask at a steady pace from 0 on; ``answered`` says for a time in ms whether the answer comes, 0.1 ms later."""
+    recorder = Recorder(Record("10.0.0.100", "lan0", method))
+    for ms in range(0, until_ms, every_ms):
+        if ms not in stalled:
+            recorder.turn(clock_s + ms / 1000, asked=True)
+            if answered(ms):
+                recorder.answer(clock_s + (ms + 0.1) / 1000)
+    return recorder.record
+
+
+BEFORE = recorded(lambda ms: ms <= 1000, clock_s=500)
+
+
+@pytest.mark.parametrize("ahead_s", [0, 0.004, -499.5, 86400 * 400])
+def test_the_outage_does_not_depend_on_the_clocks(ahead_s):
+    after = recorded(lambda ms: ms >= 1030, clock_s=500 + ahead_s)
+    found = outage(BEFORE, after, ahead_s, error_s=0.0005)
+    assert (found.ms, found.resolution_ms, found.method, found.ended) == (30, 4.5, "ping", True)
+
+
+def test_a_later_and_longer_gap_is_the_outage_and_one_before_the_failover_is_not():
+    before = recorded(lambda ms: ms <= 100 or 600 <= ms <= 1000)
+    after = recorded(lambda ms: 1030 <= ms <= 1200 or ms >= 1400)
+    assert outage(before, after, 0, 0).ms == 200
+
+
+def test_a_prober_that_stood_still_shows_in_the_resolution():
+    after = recorded(lambda ms: ms >= 1030, clock_s=500, stalled=range(1020, 1100))
+    found = outage(BEFORE, after, 0, 0)
+    assert found.ms == 100 and found.ms - found.resolution_ms <= 30
+
+
+@pytest.mark.parametrize("answered", [lambda ms: False, lambda ms: 1030 <= ms <= 1100], ids=["never", "briefly"])
+def test_an_address_that_stays_silent_has_an_outage_without_an_end(answered):
+    found = outage(BEFORE, recorded(answered, clock_s=500), 0, 0)
+    assert not found.ended and found.ms > 1800
+
+
+def test_records_that_overlap_by_an_error_of_the_clocks_make_no_negative_outage():
+    assert outage(BEFORE, recorded(lambda ms: ms >= 1002, clock_s=500), 0.005, 0.005).ms == 0
+
+
+def test_what_one_gateway_cannot_ask_is_not_measured():
+    assert outage(BEFORE, Record("10.0.0.100", "lan0"), 0, 0) == Outage("10.0.0.100", "lan0")
+    assert outage(recorded(lambda ms: False), BEFORE, 0, 0).ms is None
+
+
+def test_arp_on_either_side_states_its_coarse_resolution():
+    before = recorded(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
+    found = outage(before, recorded(lambda ms: ms >= 1100), 0, 0)
+    assert (found.method, found.ms) == ("neighbour", 100) and found.resolution_ms >= 100
+
+
+def test_a_coarse_figure_is_the_longest_only_if_it_is_certainly_longer():
+    pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
+    for ms, longest in ((90, 18), (900, 900)):
+        move = Move("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
+        assert sheet(moves=(move,)).longest().ms == longest
+
+
+def test_a_record_is_bounded_and_keeps_its_longest_gap():
+    after = recorded(lambda ms: ms >= 1010 and ms % 10 == 0 and not 1500 < ms < 1700, clock_s=500)
+    assert len(after.spans) == MAX_SPANS and outage(BEFORE, after, 0, 0).ms == 200
+
+
+def test_the_fastest_message_in_each_direction_bounds_the_clocks():
+    offset = Offset()
+    for way_s in (0.030, 0.0002, 0.008):
+        offset = offset.after_outgoing(7200 + way_s).after_incoming(-7200 + 2 * way_s)
+    assert offset.low <= 7200 <= offset.high and offset.error == pytest.approx(0.0003)

@@ -1,0 +1,142 @@
+"""Pages, REST and command line of rehearsals, in front of two whole agents."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.rehearsal import cli
+
+from ..unit.conftest import world  # noqa: F401
+from ..unit.rehearsal.conftest import stage  # noqa: F401
+from .conftest import PREFIX
+
+PAGE, API, HEADERS = f"{PREFIX}/rehearsal", f"{PREFIX}/api/rehearsal", {"X-HSMX-Cluster": "1"}
+
+
+@pytest.fixture
+def pair(stage):  # noqa: F811
+    servers = [ControlServer(gateway.config, gateway.service) for gateway in stage.world.gateways.values()]
+    for server in servers:
+        server.start()
+    yield stage
+    for server in servers:
+        server.stop()
+
+
+@pytest.fixture
+def app_of(pair, make_app):
+    def app_of(name, **options):
+        state_dir = pair.world.gateways[name].config.state_dir
+        return make_app(**{"WTF_CSRF_ENABLED": False, "HSMX_CLUSTER_STATE_DIR": state_dir, **options})
+
+    return app_of
+
+
+@pytest.fixture
+def app(app_of):
+    return app_of("A", user=lambda: "<anna>")
+
+
+def words(response) -> str:
+    assert response.status_code == 200, response.text
+    return " ".join(re.sub(r"<[^>]+>", " ", response.text).split())
+
+
+def test_one_press_leads_to_a_sheet_that_the_other_gateway_serves_too(pair, client, app_of):
+    assert "Fail over to B and measure the outage" in words(client.get(PAGE))
+    pair.go.clear()
+    sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
+    other = app_of("B").test_client()
+    under_way = other.get(sheet)
+    assert "data-running" in under_way.text and 'http-equiv="refresh"' in under_way.text
+    assert "Show the progress" in words(other.get(PAGE))
+    pair.finish()
+    for page in (other.get(sheet), other.get(f"{sheet}/live"), client.get(sheet)):
+        assert "data-running" not in page.text and page.text.count("<h1") == 1
+        for fact in ("Rehearsal 1 passed", "Who &lt;anna&gt;", "Active at the end A", "By ping, resolution"):
+            assert fact in words(page)
+    assert sheet in client.get(PAGE).text
+
+
+def test_a_failure_is_shown_until_it_is_dismissed(pair, client):
+    pair.mute.add("B")
+    sheet = client.post(f"{PAGE}/begin").location
+    pair.finish()
+    shown = words(client.get(sheet))
+    assert "did not answer after the failover to B" in shown and "Give the role back to A done" in shown
+    assert "Check the services on B skipped" in shown and "More than" in shown
+    assert "Dismiss the alarm" in words(client.get(PAGE))
+    assert "Dismiss the alarm" not in words(client.post(f"{PAGE}/dismiss", follow_redirects=True))
+
+
+def test_it_is_stopped_by_a_button(pair, client):
+    pair.begin_and_hold()
+    sheet = client.post(f"{PAGE}/stop").location
+    pair.finish()
+    assert "Rehearsal 1 was stopped" in words(client.get(sheet))
+
+
+def test_an_obstacle_replaces_the_button(pair, client):
+    pair.change_status("A", renewal={"kind": "firmware"})
+    shown = words(client.post(f"{PAGE}/begin", follow_redirects=True))
+    assert "The rehearsal did not begin." in shown and "Begin the rehearsal" not in shown
+
+
+def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
+    client.set_cookie("hsmx_zone", "Europe/Berlin")
+    assert 'value="Europe/Berlin"' in client.get(f"{PAGE}/window").text.partition("<datalist")[0]
+    form = {"day": "monday", "time": "03:30", "zone": "Asia/Tokyo"}
+    for wrong in ({"day": "x"}, {"time": "24:00"}, {"zone": "Mars"}, {"zone": ""}):
+        answer = client.post(f"{PAGE}/window", data=form | wrong)
+        assert answer.status_code == 422 and answer.text.count("aria-invalid") == 1
+    client.post(f"{PAGE}/window", data=form)
+    shown = words(app_of("B").test_client().get(PAGE))
+    assert "Every Monday at 03:30 (Asia/Tokyo), without failback." in shown and "Allowed by &lt;anna&gt;" in shown
+    assert " checked" not in client.get(f"{PAGE}/window").text
+    pair.world.cut = True
+    shown = words(client.post(f"{PAGE}/window/off", follow_redirects=True))
+    assert "No weekly rehearsal is allowed." in shown and "does not have this change yet" in shown
+
+
+@pytest.mark.parametrize("path", ["begin", "stop", "dismiss", "window", "window/off"])
+def test_changes_need_the_permission_and_a_token(pair, app_of, path):
+    viewer = app_of("A", permission=lambda action: action == "view").test_client()
+    form = {"day": "monday", "time": "03:30", "zone": "UTC"}
+    assert "<button" not in viewer.get(PAGE).text
+    assert viewer.post(f"{PAGE}/{path}", data=form).status_code == 403
+    assert app_of("A", WTF_CSRF_ENABLED=True).test_client().post(f"{PAGE}/{path}", data=form).status_code in (409, 422)
+    assert not [kind for kind in pair.world.a.event_kinds() if "rehearsal" in kind]
+
+
+def test_an_unknown_sheet_says_so(client):
+    assert client.get(f"{PAGE}/sheets/x").status_code == 404
+    assert "There is no such rehearsal." in client.get(f"{PAGE}/sheets/00000000").text
+
+
+def test_rest(pair, client):
+    begun = client.post(f"{API}/begin", json={"fail_back": False}, headers=HEADERS).json
+    pair.finish()
+    sheet = client.get(f"{API}/sheet?id={begun['id']}").json
+    assert (begun["result"], sheet["result"], sheet["active"]) == ("running", "passed", "B")
+    window = {"day": "friday", "time": "05:00", "zone": "UTC"}
+    assert client.post(f"{API}/allow", json=window | {"time": "5"}, headers=HEADERS).status_code == 409
+    assert client.post(f"{API}/allow", json=window, headers=HEADERS).json["delivered"]
+    overview = client.get(API).json
+    assert overview["window"].items() >= window.items() and overview["sheets"][0]["id"] == begun["id"]
+
+
+def test_command_line(pair, run, monkeypatch):
+    monkeypatch.setattr(cli, "POLL_S", 0.05)
+    assert "Rehearsal 1 passed" in run("rehearsal", "begin").output
+    pair.finish()
+    pair.mute.add("B")
+    assert "did not answer" in run("rehearsal", "begin", "--no-fail-back", code=1).output
+    assert "dismissed" in run("rehearsal", "dismiss").output
+    assert "Every Sunday at 04:30 (UTC)" in run("rehearsal", "allow", "Sunday", "4:30", "--zone", "UTC").output
+    listed = run("rehearsal", "status").output.splitlines()
+    assert "Failed" in listed[-2] and "Rehearsal 1 passed" in run("rehearsal", "show", listed[-1][:8]).output
+    assert "No weekly" in run("rehearsal", "disallow").output
+    assert "No rehearsal is under way" in run("rehearsal", "stop", code=1).output
