@@ -11,13 +11,13 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
-from urllib.parse import urlsplit
 
 from flask import Response, redirect, request, stream_with_context, url_for
 
 from ..errors import ClusterError
 from ..text import status as words
 from .page import Answer, call, page, show_message
+from .port_suggestion import reached_addresses
 
 log = logging.getLogger(__name__)
 
@@ -48,10 +48,7 @@ def perform(act: Callable[[], str], then: str = ".index") -> Answer:
 
 
 def _is_through_virtual_ip(status: dict[str, Any]) -> bool:
-    reached = {urlsplit(request.host_url).hostname, request.environ.get("SERVER_ADDR")}
-    for server in ("gunicorn", "werkzeug"):
-        if connection := request.environ.get(f"{server}.socket"):
-            reached |= {str(part).removeprefix("::ffff:") for part in connection.getsockname()[:1]}
+    reached = set(map(str, reached_addresses()))
     return any(vip["held"] and words.bare(vip["address"]) in reached for vip in status["virtual_ips"])
 
 

@@ -28,7 +28,7 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
     the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
     """
     own = [(port["name"], _interface(text)) for port in ports for text in port["addresses"]]
-    for address in filter(None, (_host_address(), _socket_address())):
+    for address in reached_addresses():
         for name, interface in own:
             if interface is not None and interface.ip == address:
                 return Proposal(name, _("Proposed because you reached this page at %(address)s, which is on %(port)s.",
@@ -41,6 +41,11 @@ def proposed_port(ports: Sequence[Mapping[str, Any]]) -> Proposal | None:
             return Proposal(name, _("Proposed because your computer, %(address)s, is in the network of %(port)s.",
                                     address=browser, port=name))
     return None
+
+
+def reached_addresses() -> list[Address]:
+    """Return the addresses that the request was sent to, by its Host header and by its socket."""
+    return [address for address in (_host_address(), _socket_address()) if address]
 
 
 def _host_address() -> Address | None:

@@ -1,0 +1,108 @@
+"""The states of a cluster that its pages are judged in, played by the fake agent, and the pages there are."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+
+from flask import Flask
+
+from .fake_agent import (
+    FAILOVER,
+    OWN_ID,
+    PEER_ID,
+    FakeAgent,
+    Json,
+    compared,
+    data_status,
+    files,
+    files_tree,
+    following_status,
+    kept_row,
+    peer_status,
+)
+
+#: Pages that need arguments.
+_WITH_ARGUMENTS = {"settings": "?tab=settings", "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}"}
+_SILENT = "gateway-b stopped answering (no heartbeat on any path for 131 ms)"
+
+
+def alarm(key: str, severity: str, text: str, remedy: str, since_s: float = 754.0) -> Json:
+    return {"key": key, "severity": severity, "text": text, "remedy": remedy, "since_s": since_s}
+
+
+def no_cluster(_agent: FakeAgent) -> None:
+    """The fake agent begins without a cluster."""
+
+
+def forming(agent: FakeAgent) -> None:
+    agent.form(paired=False)
+    agent.data = data_status(synchronous=False, follower=None)
+    agent.since_s, agent.why = 62.0, "it created the cluster"
+
+
+def healthy(agent: FakeAgent) -> None:
+    agent.form()
+    agent.data, agent.verified = data_status(), compared()
+    agent.files = files(files_tree("alike"), role="active")
+    _took_over(agent, 17_280.0, "an operator requested a failover")
+
+
+def dead(agent: FakeAgent) -> None:
+    healthy(agent)
+    agent.peer, agent.paths_down = {**peer_status(), "role": "unknown"}, {"sync", "backup"}
+    agent.data = data_status(synchronous=False, degraded_since_s=754.0)
+    agent.readiness = {"ready": False, "reasons": ["gateway-b is unreachable."]}
+    agent.alarms = [alarm("peer", "critical", "gateway-b is unreachable on every link. A failover is not possible.",
+                          "Check that gateway-b is powered on and its agent is running. Then check its cables.")]
+    _took_over(agent, 754.0, _SILENT)
+
+
+def failed_over(agent: FakeAgent) -> None:
+    """The former active gateway, a moment after its cable to the guests was pulled."""
+    healthy(agent)
+    fault = "no cable or carrier on lan0"
+    agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
+    agent.data, agent.files = following_status(), files(files_tree("alike"))
+    agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
+    agent.alarms = [alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.",
+                          "Check its cable and switch port.", 12.0)]
+    _took_over(agent, 12.0, f"gateway-a had a fault ({fault})")
+
+
+def quarantine(agent: FakeAgent) -> None:
+    healthy(agent)
+    agent.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3))
+    agent.readiness = {"ready": True, "reasons": []}
+    agent.alarms = [alarm("quarantine_bbbbbbbb", "warning", "Changes of gateway-b in quarantine: 3.",
+                          "Apply them again or discard them.")]
+    _took_over(agent, 2_400.0, _SILENT)
+
+
+def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
+    """Let the headline and the history tell of the same failover."""
+    agent.since_s, agent.why = since_s, why
+    since, moved, until = ((datetime.now(UTC) - timedelta(seconds=ago_s)).isoformat() for ago_s in (86_400, since_s, 0))
+    other = agent.peer["role"] if agent.peer else "unknown"
+    lanes = [{"node_id": node, "name": name, "periods": [
+        {"since": since, "until": moved, "state": "passive" if role == "active" else "active"},
+        {"since": moved, "until": until, "state": role},
+    ]} for node, name, role in ((OWN_ID, "gateway-a", agent.role), (PEER_ID, "gateway-b", other))]  # fmt: skip
+    incident = FAILOVER | {"at": moved, "text": f"Became active in term 3: {why}",
+                           "node": "gateway-a" if agent.role == "active" else "gateway-b"}  # fmt: skip
+    told = {"since": since, "until": until, "lanes": lanes, "marks": [{**incident, "more": 0}],
+            "last_failover": incident, "incidents": [incident]}  # fmt: skip
+    agent.verb_history = lambda **asked: FakeAgent.verb_history(agent, **asked) | told  # type: ignore[method-assign]
+
+
+SCENES: dict[str, Callable[[FakeAgent], None]] = {
+    scene.__name__.replace("_", "-"): scene for scene in (no_cluster, forming, healthy, dead, failed_over, quarantine)
+}
+
+
+def pages(app: Flask, prefix: str = "/network/cluster/") -> dict[str, str]:
+    """Return the address of everything of the extension that may be a page, by name. Some are fragments or files."""
+    rules = [rule for rule in app.url_map.iter_rules() if "GET" in (rule.methods or ()) and not rule.arguments]
+    paths = [rule.rule.removeprefix(prefix) for rule in rules if rule.rule.startswith(prefix)]
+    found = {path.replace("/", "-") or "status": path for path in paths if not path.startswith("api/")}
+    return {name.replace("_", "-"): prefix + path for name, path in (found | _WITH_ARGUMENTS).items()}

@@ -1,0 +1,189 @@
+"""The status page: its headline, its one filled button, its poll, and the failover through the virtual IP."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import re
+from collections import Counter
+from html import unescape
+from typing import Any
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import RequestRefused, alarms
+from flask_hsmx_cluster.text import status as words
+from flask_hsmx_cluster.web import handover, live, views
+from flask_hsmx_cluster.web.diagram import diagram
+from flask_hsmx_cluster.web.navigation import place
+from flask_hsmx_cluster.web.page import show_message
+
+from .conftest import PREFIX
+from .fake_agent import OWN_ID, PEER_ID, FakeAgent, peer_status
+from .scenes import SCENES, alarm, pages
+
+
+def texts(pattern: str, page: str) -> list[str]:
+    return [" ".join(unescape(re.sub(r"<[^>]+>", "", found)).split()) for found in re.findall(pattern, page, re.S)]
+
+
+def filled(client: Any) -> list[str]:
+    """Return the filled buttons that are in view: dialogs and the form follow the last card."""
+    page = client.get(PREFIX + "/").text.partition("data-inside")[0]
+    return texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: FakeAgent, scene: str) -> None:
+    SCENES[scene](agent)
+    answers = {name: app.test_client().get(path) for name, path in pages(app).items()}
+    shown = {name: answer.text for name, answer in answers.items()
+             if answer.status_code == 200 and b"data-hsmx" in answer.data}  # fmt: skip
+    assert len(shown) > 10
+    assert not [name for name, page in shown.items() if page.count("<h1") != 1]
+    titles = {name: texts(r"<title>(.*?)</title>", page)[0] for name, page in shown.items()}
+    if scene == "no-cluster":
+        del titles["settings"]  # without a cluster, both tabs offer to create one
+    assert not {name: title for name, title in titles.items() if not title or Counter(titles.values())[title] > 1}
+
+
+@pytest.mark.parametrize(
+    ("scene", "headline", "button"),
+    [("no-cluster", "This gateway is not in a cluster", "Create a cluster"),
+     ("forming", "gateway-a is active", "Show a pairing code"), ("healthy", "gateway-a is active", "Fail over …"),
+     ("dead", "gateway-a is active", "Replace gateway-b …"), ("failed-over", "gateway-b is active", "Check the links"),
+     ("quarantine", "gateway-a is active", "Open quarantine")],
+)  # fmt: skip
+def test_one_look(client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str) -> None:
+    SCENES[scene](agent)
+    assert texts(r"<h1.*?>(.*?)</h1>", client.get(PREFIX + "/").text) == [headline]
+    assert filled(client) == [button]
+    printed = run("status").output
+    assert printed.startswith(f"{headline}.\n")
+    assert scene == "healthy" or f"Next step: {button.removesuffix(' …')}" in printed
+
+
+def test_a_cut_sync_link_and_a_hold_ask_for_the_cable(client: Any, formed: FakeAgent) -> None:
+    formed.paths_down = {"sync"}
+    assert filled(client) == ["Reconnect the sync cable"]
+    assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
+    formed.role, formed.phase, formed.peer = "passive", "holding", {**peer_status(), "role": "unknown"}
+    assert filled(client) == ["Reconnect the sync cable"]
+    assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
+
+
+def test_a_viewer_gets_no_button_that_is_refused(make_app: Any, formed: FakeAgent) -> None:
+    assert filled(make_app(permission=lambda action: action == "view").test_client()) == ["Show the events"]
+
+
+def test_since_when_and_why_in_the_readers_zone(client: Any, agent: FakeAgent) -> None:
+    SCENES["failed-over"](agent)
+    client.set_cookie("hsmx_zone", "Asia/Tokyo")
+    (since,) = texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
+    assert since.endswith("JST (12 s), because gateway-a had a fault (no cable or carrier on lan0).")
+
+
+def test_the_status_of_an_older_agent_still_names_the_active_gateway(agent: FakeAgent) -> None:
+    SCENES["failed-over"](agent)
+    status = {key: value for key, value in agent.verb_status().items() if key != "active"}
+    assert (words.headline(status), words.since(status)) == ("gateway-b is active", "")
+
+
+def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent) -> None:
+    on_a = formed.verb_status()
+    on_b = on_a | {"node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
+                   "peer": peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
+                   "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]]}
+    assert (diagram(on_a)["here"]["side"], diagram(on_b)["here"]["side"]) == ("left", "right")
+    assert diagram(on_a)["addresses"] == diagram(on_b)["addresses"] == [{"side": "left", "lines": ["10.0.0.100"]}]
+    formed.verb_failover()
+    assert diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
+
+
+def test_alarms_come_by_severity_with_remedy_and_link(client: Any, formed: FakeAgent) -> None:
+    formed.alarms = [alarm("peer_certificate", "warning", "It expires.", "Renew it."),
+                     alarm("pppoe_fibre", "critical", "It is down.", "Call the provider.")]
+    part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["alarms"]
+    assert re.findall(r'<p>([^<]+) <a href="([^"]+)"', part) == [
+        ("Call the provider.", PREFIX + "/pppoe"), ("Renew it.", PREFIX + "/renewal")]
+
+
+def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
+    with app.test_request_context(PREFIX + "/"):
+        status = formed.verb_status()
+        for topic in {*alarms.TOPICS.values(), alarms.topic("of_a_later_version")}:
+            assert words.step(topic, status) and place(topic, status).startswith(PREFIX)
+
+
+def test_the_tabs(client: Any, formed: FakeAgent) -> None:
+    status = client.get(PREFIX + "/").text
+    assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S) and "hsmx-hero" in status
+    for answer in (client.get(PREFIX + "/?tab=settings"), client.get(PREFIX + "/?read_back=1"),
+                   client.post(PREFIX + "/", data={"action": "save"})):  # fmt: skip
+        assert "<div hidden>" not in answer.text and "hsmx-hero" not in answer.text
+        assert texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
+
+
+def test_only_a_success_gets_a_green_tick(app: Flask, formed: FakeAgent) -> None:
+    app.add_url_rule("/fail", "fail", lambda: show_message("Not delivered.", "bad") or "")
+    client = app.test_client()
+    client.get("/fail")
+    assert texts(r'hsmx-bad" role="alert" data-flash>(.*?)</p>', client.get(PREFIX + "/").text) == ["✕ Not delivered."]
+
+
+# ---- the poll ----
+
+
+def test_a_poll_without_news_is_empty_and_spares_the_agent(client: Any, formed: FakeAgent, monkeypatch: Any) -> None:
+    monkeypatch.setattr(views, "TRUSTED_S", 3600)
+    (seen,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
+    formed.since_s += 5
+    formed.calls.clear()
+    assert [client.get(f"{PREFIX}/status.json?seen={seen}").status_code for _ in range(5)] == [204] * 5
+    assert formed.calls == [("status", {})]
+    assert set(client.get(f"{PREFIX}/status.json?seen={seen}&figures=").json["parts"]) == set(views.FIGURES)
+
+
+def test_a_poll_brings_the_news(client: Any, formed: FakeAgent) -> None:
+    seen = live.version(formed.verb_status())
+    formed.verb_failover()
+    answer = client.get(f"{PREFIX}/status.json?seen={seen}", headers={"Accept-Encoding": "gzip"})
+    news = json.loads(gzip.decompress(answer.data))
+    assert news["version"] != seen and news["active"] == PEER_ID and "gateway-b is active" in news["parts"]["headline"]
+
+
+def test_a_poll_without_an_agent(client: Any) -> None:
+    assert "not running" in client.get(PREFIX + "/status.json?seen=1").json["parts"]["headline"]
+    assert client.get(PREFIX + "/status.json?seen=absent").status_code == 204
+
+
+def test_ticking_keeps_text_as_text() -> None:
+    assert live.ticking("<b> for 1 min 5 s", 65.0) == '&lt;b&gt; for <span data-age="65.0">1 min 5 s</span>'
+    assert live.ticking("<b>", None) == "&lt;b&gt;"
+
+
+# ---- a failover through the virtual IP ----
+
+
+def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
+    for _ in range(2):
+        answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})
+    assert formed.role == "passive" and [verb for verb, _ in formed.calls].count("failover") == 1
+    stranger = client.application.test_client()  # it has no session, and so no flashed message
+    assert texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
+
+
+@pytest.mark.parametrize("refused", [False, True])
+def test_without_script_the_answer_comes_before_the_move(
+    client: Any, formed: FakeAgent, monkeypatch: Any, refused: bool
+) -> None:
+    monkeypatch.setattr(handover, "HEAD_START_S", 0)
+    formed.refusals = {"failover": RequestRefused("No.")} if refused else {}
+    answer = client.post(PREFIX + "/failover", data={"active": OWN_ID}, base_url="http://10.0.0.100", buffered=False)
+    body = next(chunks := iter(answer.response))
+    assert len(body) == answer.content_length and b"gateway-b is taking over" in body and formed.role == "active"
+    assert not list(chunks)
+    answer.close()
+    (said,) = texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
+    assert said.startswith("! gateway-a is still active" if refused else "✓ gateway-b is active now.")
