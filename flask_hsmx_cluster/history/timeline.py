@@ -7,6 +7,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
@@ -21,6 +22,8 @@ LONGEST_INCIDENT_S = 900.0
 CONTEXT_S = 30.0
 #: The two events of one handover are at most this far apart, s.
 HANDOVER_S = 1.0
+#: A gateway that has taken over from a dead one records the loss within this time, s.
+LOST_S = 10.0
 #: Most marks on a strip, so that each one can be tapped.
 MAX_MARKS = 24
 #: A lane with more periods than this omits those too short to be seen.
@@ -93,6 +96,9 @@ def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Poi
         sampled.append((sample.at, _STATES.get(getattr(sample, column), "unknown")))
     sampled = _forward(sampled)
     exact = _forward((event.at, by_kind[event.kind]) for event in record.events if event.kind in by_kind)
+    for index, ((at, state), (then, later)) in enumerate(pairwise(exact)):
+        if (state, later) == ("passive", "off") and then - at < LOST_S:  # this gateway took over from a dead one
+            exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
 

@@ -1,0 +1,44 @@
+"""The history of a running pair after a real power failure."""
+
+from __future__ import annotations
+
+import json
+
+from flask_hsmx_cluster.history.support_file import collect
+from sample_app.lab import Gateway, Lab, Pinger, wait_for_roles
+from sample_app.lab.namespace import TIMEOUT_S
+
+from ..waiting import within
+
+
+def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
+    wait_for_roles(lab, lab.a)
+    with Pinger(lab.client, lab.virtual_ip) as pinger:
+        pinger.wait_for_reply(0)
+        at = lab.faults.power_off(lab.a)
+        assert within(TIMEOUT_S, lambda: lab.b.call("history")["last_failover"] is not None), lab.b.log("agent")
+        pinger.wait_for_reply(at + 1)
+        pinged_ms = pinger.outage_ms(at)
+    assert within(TIMEOUT_S, lambda: lab.b.call("history")["lanes"][0]["periods"][-1]["state"] == "off")
+    alone = lab.b.call("incident")
+    assert alone["node"] == lab.b.node_name and "not heard" in alone["problem"]
+    assert alone["outage"]["until"] == "announcement"
+    print(f"measured {alone['outage']['ms']} ms, a client saw {pinged_ms:.0f} ms")
+    # Both figures describe the same gap, however long a busy machine made it. The last sign is a heartbeat earlier.
+    assert abs(alone["outage"]["ms"] - pinged_ms) < 1000
+
+    lab.faults.power_on(lab.a)
+    assert wait_for_roles(lab) is lab.b
+
+    def told(gateway: Gateway) -> list[tuple[str, str]]:
+        events = gateway.call("incident", id=alone["id"])["events"]
+        return sorted((event["node"], event["kind"]) for event in events)
+
+    assert within(TIMEOUT_S, lambda: (lab.a.node_name, "started") in told(lab.b) and told(lab.a) == told(lab.b))
+    assert (lab.b.node_name, "active") in told(lab.a)
+    for gateway in lab.gateways:
+        states = [period["state"] for period in gateway.call("history")["lanes"][0]["periods"]]
+        assert states[-3:] == ["active", "off", "passive"]
+    support = collect(lab.a.call)
+    assert {one["part"] for one in support["missing"]} == {"systemd journal"}
+    assert "Became active" in json.dumps(support["gateways"][1]["journal"])

@@ -1,0 +1,211 @@
+"""Lanes, incidents and graphs of two agents, through the verbs."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster import user
+from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.history import archive, timeline
+from flask_hsmx_cluster.history.archive import Archive, Head, Sample
+from flask_hsmx_cluster.sentence import Sentence
+
+from .pair import NOON, Pair
+
+
+def states(pair: Pair, on: str) -> dict[str, list[str]]:
+    return {lane["name"]: [period["state"] for period in lane["periods"]] for lane in pair.ask(on, "history")["lanes"]}
+
+
+def told(incident: dict[str, Any]) -> list[str]:
+    return [f"{event['node']} {event['kind']}" for event in incident["events"]]
+
+
+def file_of(pair: Pair, name: str) -> Archive:
+    return pair.world.gateways[name].service._history.archive
+
+
+def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
+    pair.power_off_a()
+    pair.run(10)
+    alone = pair.ask("B", "history")
+    assert states(pair, "B") == {"A": ["unknown", "active", "off"], "B": ["unknown", "passive", "active"]}
+    assert "A is not heard" in alone["problem"]
+    link = alone["last_failover"]["id"]
+    pair.power_on_a()
+    pair.run(2)
+    assert pair.ask("A", "history") == pair.ask("B", "history")
+    assert states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
+    here, there = (pair.ask(name, "incident", id=link) for name in "AB")
+    assert here | {"clock": "B"} == there
+    assert told(here) == ["B active", "B announced", "B peer_lost", "B alarm_peer", "B peer_back", "B alarm_peer",
+                          "A started"]
+    assert here["outage"] == {"ms": 164, "until": "announcement", "node": "B"}
+    assert here["text"].values["why"].key == "%(peer)s is gone: %(reason)s", "it can still be translated"
+
+
+def test_the_events_of_a_dead_gateway_are_still_shown(pair: Pair) -> None:
+    pair.record("A", "alarm_disk", "warning", "The disk is nearly full.")
+    pair.run(1)
+    pair.power_off_a()
+    assert told(pair.ask("B", "incident"))[:2] == ["A alarm_disk", "B active"]
+
+
+def test_the_strip_never_asks_the_other_gateway(pair: Pair) -> None:
+    pair.now += 600
+    pair.world.posted.clear()
+    assert pair.ask("A", "history")["problem"] == ""
+    assert not pair.world.posted
+
+
+@pytest.mark.parametrize("ahead_s", [-7200.0, 0.0, 45.0])
+def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> None:
+    pair.ahead_s["B"] = ahead_s
+    with user.acting("ann"):
+        pair.record("A", "passive", "info", "Became passive: it was asked to")
+    pair.record("B", "active", "info", "Became active in term 2: it was asked to")
+    pair.record("A", "degraded", "warning", "Writes are confirmed by one gateway only")
+    for name, other, sign in ("A", "B", 1), ("B", "A", -1):
+        found = pair.ask(name, "incident")
+        assert told(found) == ["A passive", "B active", "A degraded"]
+        assert {event["offset_ms"] for event in found["events"] if event["node"] == other} == {sign * ahead_s * 1000}
+        assert found["events"][0]["user"] == "ann"
+
+
+def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
+    heads = [Head(10.0, "b", 1, "active", "info"), Head(10.001, "b", 2, "announced", "info"),
+             Head(10.004, "a", 1, "passive", "info")]
+    assert [head.kind for head in timeline.in_order(heads)] == ["passive", "active", "announced"]
+
+
+def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = Pair(world, monkeypatch)
+    del world.a.service._rpc._handlers["history"]
+    pair.run(2)
+    assert "A runs an older version" in pair.ask("B", "history")["problem"]
+    pair.power_off_a()
+    pair.run(1)
+    assert states(pair, "B")["A"] == ["unknown", "active", "off"]
+
+
+def test_an_event_of_the_released_version_gives_the_outage_until_the_decision(pair: Pair) -> None:
+    pair.record("A", "active", "info", "Became active in term 1: this gateway has just created the cluster")
+    assert pair.ask("A", "history")["total"] == 0
+    pair.record("B", "active", "info", "Became active in term 2: A is gone: silent on all paths for 131 ms")
+    assert pair.ask("A", "incident")["outage"] == {"ms": 131, "until": "decision", "node": "B"}
+
+
+def test_a_time_in_which_both_were_off_is_shown_as_off(pair: Pair) -> None:
+    pair.now += 3600
+    pair.run(1)
+    assert states(pair, "A") == {"A": ["unknown", "active", "off", "active"],
+                                 "B": ["unknown", "passive", "off", "passive"]}
+
+
+@pytest.mark.parametrize("reply", [
+    {}, {"events": 1}, {"samples": [[1, 1e300, "active", "", None, 0, None, None, None, None]]},
+    {"events": [{"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}]},
+])  # fmt: skip
+def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair, reply: dict[str, Any]) -> None:
+    sound = {"received": NOON, "sent": NOON, "newest": {"event": 0, "sample": 0}, "events": [], "samples": []}
+    pair.world.b.service._rpc.handle("history", lambda _sender, _arguments: reply and sound | reply)
+    before = file_of(pair, "A").changes
+    assert "cannot be read" in pair.job("A", "copy history")
+    assert file_of(pair, "A").changes == before
+
+
+def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
+    for number in range(7):
+        pair.record("A", "stall", "warning", f"Stall {number}")
+        pair.now += 200
+    pair.power_off_a()
+    pair.dead.clear()
+    pair.run(1)
+    first = pair.ask("A", "history", limit=5)
+    rest = pair.ask("A", "history", limit=5, before=first["before"])
+    assert [one["text"] for one in rest["incidents"]] == ["Stall 2", "Stall 1", "Stall 0"] and rest["before"] is None
+    assert [(mark["failover"], mark["more"]) for mark in first["marks"]] == [(True, 7)]
+    middle = pair.ask("B", "incident", id=rest["incidents"][1]["id"])
+    assert (middle["next"], middle["previous"]) == (rest["incidents"][0]["id"], rest["incidents"][2]["id"])
+    with pytest.raises(RequestRefused, match="no record of incident"):
+        pair.ask("A", "incident", id="00000000-1")
+
+
+def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
+    events = [(NOON + number / 10, {
+        "id": 100 + number, "at": "", "kind": ("active", "passive")[number % 2], "severity": "warning", "node": "A",
+        "text": "𝄞" * 500, "evidence": ["x" * 500] * (number % 20 == 0) * 20}) for number in range(5000)]  # fmt: skip
+    file_of(pair, "B").add(pair.world.a.store.node_id, events)
+    pair.dead.add("A")
+    pair.now += 600
+    assert len(json.dumps(pair.ask("B", "history", limit=100))) < 500_000
+    found = pair.ask("B", "incident")
+    assert len(json.dumps(found)) < 500_000 and found["omitted"] + len(found["events"]) == 5000
+
+
+def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
+    pair.rtt_ms = 2.0
+    pair.run(1)
+    pair.power_off_a()
+    pair.now += 600
+    pair.run(1)
+    series = pair.ask("B", "graphs")["series"]
+    assert series["rtt_ms"] == [{"at": timeline.iso(NOON), "mean": 0.8, "max": 2.0}]
+    assert [point["max"] for point in series["loss_percent"]] == [0, 100]
+    assert series["lag_bytes"][0]["mean"] == 512, "only the gateway that is dead now had measured it"
+
+
+@pytest.mark.parametrize("jump_s", [-86400 * 400, -100, 86400 * 400])
+def test_a_clock_that_jumps_deletes_nothing(pair: Pair, jump_s: float) -> None:
+    pair.ahead_s["A"] = jump_s
+    pair.run(2)
+    assert states(pair, "A")["A"][-1] == "active"
+    pair.ahead_s["A"] = 0
+    pair.run(2)
+    ids = [sample.id for sample in file_of(pair, "B").samples_after(pair.world.a.store.node_id, 0, 100)]
+    assert len(ids) >= 7 and all(first < second for first, second in pairwise(ids))
+    assert states(pair, "A")["A"][-1] == states(pair, "B")["A"][-1] == "active"
+
+
+@pytest.mark.parametrize("keep", [0, 100, 5000])
+def test_a_damaged_file_is_filled_again(pair: Pair, keep: int) -> None:
+    pair.record("B", "stall", "warning", "A stall")
+    pair.run(1)
+    path = file_of(pair, "A").path
+    path.write_bytes(path.read_bytes()[:keep] + b"\xa5" * 30_000)
+    pair.run(2)
+    for name in "AB":
+        assert [one["text"] for one in pair.ask(name, "history")["incidents"]] == ["A stall"]
+    assert file_of(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
+
+
+def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    connect = sqlite3.connect
+    with monkeypatch.context() as full:
+        full.setattr(archive.sqlite3, "connect", lambda path: connect(f"file:{path}?mode=ro", uri=True))
+        for _ in range(3):
+            with pytest.raises(ClusterError, match="history file"):
+                pair.job("A", "sample")
+            pair.now += 60
+        assert states(pair, "A")["A"] == ["unknown", "active"]
+    pair.run(1)
+    assert len(file_of(pair, "A").samples_after(pair.world.a.store.node_id, 0, 100)) == 7
+
+
+def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(archive.KEPT, "sample", 5)
+    monkeypatch.setitem(archive.KEPT, "event", 2)
+    file = Archive(tmp_path / "history.sqlite")
+    for count, node in enumerate("abacad"):
+        ids = range(count * 10, count * 10 + 10)
+        events = [(0.0, {"id": at, "kind": "k", "severity": "info", "text": Sentence("%(n)s", n=at)}) for at in ids]
+        file.add(node, events, [Sample(at, at, "active", "", None, 0) for at in ids])
+    assert [(head.node, head.id) for head in file.heads()] == [
+        ("a", 48), ("a", 49), ("c", 38), ("c", 39), ("d", 58), ("d", 59)]
+    assert [sample.id for sample in file.samples_after("a", 0, 100)] == [45, 46, 47, 48, 49]
+    assert file.path.stat().st_mode & 0o777 == 0o600

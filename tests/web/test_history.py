@@ -1,0 +1,143 @@
+"""Pages, REST and commands of the history, with real agents behind the fake one."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
+from html import unescape
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import flask_hsmx_cluster
+from flask_hsmx_cluster import user
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.history import text
+
+from ..unit.gateways import World, in_memory, without_real_links
+from ..unit.history.pair import Pair
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+
+
+@pytest.fixture
+def pair(formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
+    """Gateway A has lost its power at 12:02 UTC and is back; B answers."""
+    without_real_links(monkeypatch)
+    with in_memory() as root:
+        world = World(root)
+        world.form()
+        pair = Pair(world, monkeypatch)
+        pair.run(2)
+        pair.power_off_a()
+        pair.run(2)
+        pair.power_on_a()
+        pair.run(1)
+        for verb in ("history", "incident", "graphs", "support_part", "events"):
+            setattr(formed, f"verb_{verb}", partial(pair.ask, "B", verb))
+        yield pair
+        world.close()
+
+
+def plain(html: str) -> str:
+    return " ".join(unescape(re.sub("<[^>]+>", "", html)).split())
+
+
+def test_the_status_page_says_why_the_role_moved_and_links_the_incident(client: Any, pair: Pair) -> None:
+    client.set_cookie("hsmx_zone", "Asia/Tokyo")
+    page = client.get(f"{PREFIX}/").text
+    assert "B took over. Reason: A is gone: silent on all paths for 131 ms. Outage: 164 ms." in plain(page)
+    assert all(f"hsmx-bar-{state}" in page for state in ("active", "passive", "off"))
+    [link] = re.findall(r'class="hsmx-mark [^"]*" href="([^"]+)"', page)
+    incident = plain(client.get(link).text)
+    for told in ("Outage 164 ms", "21:02:00.002", "Asia/Tokyo", "5 of 5 probes unanswered", "The agent has started"):
+        assert told in incident
+
+
+def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, formed: FakeAgent) -> None:
+    formed.refusals["history"] = RequestRefused("There is no verb 'history'.")
+    response = client.get(f"{PREFIX}/")
+    assert response.status_code == 200 and "What happened" not in response.text and "no verb" not in response.text
+
+
+def test_an_unchanged_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
+    pair.run(1)
+    known = {"If-None-Match": client.get(f"{PREFIX}/history/strip").headers["ETag"]}
+    pair.run(2)
+    assert client.get(f"{PREFIX}/history/strip", headers=known).status_code == 304
+    pair.record("B", "stall", "critical", "A stall")
+    pair.now += 300
+    assert client.get(f"{PREFIX}/history/strip", headers=known).status_code == 200
+
+
+@pytest.mark.parametrize("query", ["", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30])
+def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: Any, pair: Pair, query: str) -> None:
+    page = client.get(f"{PREFIX}/history{query}").text
+    assert page.count('class="hsmx-mean" d="M') == 4
+    assert all(told in plain(page) for told in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B"))
+
+
+def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) -> None:
+    with user.acting("<i>ann"):
+        pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")
+    events = client.get(f"{PREFIX}/events").text
+    for page in (events, client.get(re.findall(r'href="([^"]+/incidents/\d+)"', events)[0]).text):
+        assert "&lt;script&gt;100%" in page and "By &lt;i&gt;ann" in page and "<b>" not in page and "✓" not in page
+    assert "Alarm cleared: other gateway not heard" in events
+
+
+def test_a_wrong_link_is_explained(client: Any, pair: Pair) -> None:
+    assert client.get(f"{PREFIX}/history/incidents/x").status_code == 404
+    assert "no record of incident" in client.get(f"{PREFIX}/history/incidents/00000000-7").text
+    assert client.get(f"{PREFIX}/api/history/incident?id=x").status_code == 400
+
+
+@pytest.mark.parametrize("path", ["history/support", "api/support"])
+def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pair: Pair, path: str) -> None:
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    assert viewer.get(f"{PREFIX}/{path}").status_code == 403
+    response = client.get(f"{PREFIX}/{path}")
+    assert response.headers["Content-Disposition"].startswith("attachment; filename=cluster-support-")
+    assert [gateway["status"]["node"]["name"] for gateway in response.json["gateways"]] == ["B", "A"]
+
+
+def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path) -> None:
+    assert "B took over (outage 164 ms)" in run("history").stdout
+    assert "Outage: 164 ms. Measured by B" in run("incident").stdout
+    assert "Round trip: latest 0.4 ms" in run("graphs", "--span", "month").stdout
+    for command, path in ("history", "history"), ("incident", "history/incident"), ("graphs", "history/graphs"):
+        assert json.loads(run(command, "--json").stdout) == client.get(f"{PREFIX}/api/{path}").json
+    assert "not the ID" in run("incident", "x", code=1).stderr
+    file = tmp_path / "support.json"
+    assert "Missing from gateway-a: systemd journal" in run("support", "--output", str(file)).stdout
+    assert len(json.loads(file.read_text())["gateways"]) == 2 and file.stat().st_mode & 0o777 == 0o600
+    assert "cannot be written" in run("support", "--output", str(tmp_path / "no" / "file"), code=1).stderr
+
+
+def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:
+    page = client.get(PREFIX + "/events").text
+    for told in ("Event 120", "10.0.0.100 silent on lan0", "before=71", "Became active", "Alarm: heartbeats over",
+                 "Of a later version"):
+        assert told in page
+    assert "alarm_path" not in page and "of_a_later_version" not in page
+    assert "Event 70" in client.get(PREFIX + "/events?before=71").text
+    assert client.get(PREFIX + "/events?before=drop%20table").status_code == 200
+
+
+def test_every_kind_of_event_has_a_title() -> None:
+    kinds = set()
+    for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Call) and len(node.args) > 2 and isinstance(first := node.args[0], ast.Constant):
+                called = getattr(node.func, "attr", getattr(node.func, "id", ""))
+                if called in ("record", "_record", "store_event", "note", "DataEvent"):
+                    kinds.add(first.value)
+    assert {"active", "peer_lost", "clone", "left", "mended", "verify_differs", "replaced"} <= kinds
+    assert not kinds - text._KINDS.keys()
+    assert text.event_kind("alarm_conflict_br_lan0") == "Alarm: address conflict on br_lan0"
+    assert text.event_kind("alarm_peer_apply_stopped") == "Alarm: other gateway, changes that cannot be applied"
+    assert text.event_kind("") == text.event_kind("_") == "Event"
