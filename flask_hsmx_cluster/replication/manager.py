@@ -496,8 +496,6 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                              Sentence("No write was refused. Check that replication is running, and try again when the "
                                       "gateways are less busy."))
 
-    rehearse_handover = warm_up_handover
-
     # -- status and the peer's requests -------------------------------------------------------------------------
 
     def seen(self) -> dict[str, Any]:

@@ -74,9 +74,9 @@ def explained(error: Exception) -> ClusterError:
     """Return an error that is fit for a page. The caller logs an unexpected one."""
     if isinstance(error, ClusterError):
         return error
-    cause = cause_of(error) if isinstance(error, OSError) else Sentence("an internal error occurred (%(kind)s)",
-                                                                        kind=type(error).__name__)
-    return ClusterError(Sentence("The operation failed: %(cause)s.", cause=cause),
+    internal = Sentence("an internal error occurred (%(kind)s)", kind=type(error).__name__)
+    cause = cause_of(error) if isinstance(error, OSError) else internal
+    return ClusterError(Sentence("The database task failed: %(cause)s.", cause=cause),
                         Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent"))
 
 

@@ -12,9 +12,9 @@ import click
 from ...cli.base import Command, Function, call, cluster, command, print_json, say
 from ...errors import AgentUnavailable, DataConflict, RequestRefused
 from ...extension import state as extension
+from ...history.text import event_kind
 from ...settings.values import Json
 from ...signals import event_recorded
-from ...text import status as words
 from ...translate import format_time
 from ..cli import database
 from . import text as quarantine_words
@@ -132,7 +132,7 @@ def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *
 def watch(after: int | None, once: bool) -> None:
     """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
     def show(_sender: object, **event: object) -> None:
-        say(f"{event['at']} {words.event_kind(str(event['kind']))}: {event['text']}")
+        say(f"{event['at']} {event_kind(str(event['kind']))}: {event['text']}")
 
     with event_recorded.connected_to(show):
         while True:

@@ -16,10 +16,11 @@ def outcome(task, *arguments):
 
 
 def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
-    monkeypatch.setattr(verify, "verify", MagicMock(side_effect=[OSError("gone"), verify.VerifyResult((), 1.0)]))
+    monkeypatch.setattr(verify, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
     task = verify.Verifying()
     failed, done = (outcome(task, MagicMock, MagicMock, None, "") for _ in range(2))
-    assert (failed["error"], failed["result"], failed["under_way"]) == ("gone", None, False)
+    assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
+    assert (failed["result"], failed["under_way"]) == (None, False)
     assert done["result"]["equal"] and done["began_at"] and done["ended_at"] and not done["error"]
     assert set(failed) == set(done) == {"under_way", "error", "began_at", "ended_at", "progress", "result"}
 
@@ -27,7 +28,8 @@ def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
 @pytest.mark.parametrize(("error", "stalled", "expected"), [
     (SchemaMismatch("Missing.", "Migrate."), (), ("Missing.", "Migrate.")),
     (SchemaMismatch("Missing.", "Migrate."), ("hsmx_cluster",), ("", "")),
-    (OSError(), (), ("OSError", "")),
+    (TimeoutError(), (), ("The database task failed: the operation timed out.",
+                          "Check the agent's log: journalctl -u hsmx-cluster-agent")),
 ])
 def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
