@@ -6,7 +6,7 @@ import copy
 from collections.abc import Iterator
 from typing import Any
 
-from ..alarms import Alarm
+from ..alarms import Alarm, next_step
 from ..errors import ClusterError, Replaced
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
@@ -45,8 +45,9 @@ class AgentStatus(Agent):
         counters = snapshot["counters"]
         for refusal, count in self._rpc.refused.items():
             counters[f"peer_refused_{refusal.value}"] = count
-        return {
+        status = {
             **snapshot,
+            "active": self._active.status(snapshot["node"], snapshot["peer"]),
             "cluster": None if heads is None else self._cluster_status(heads),
             "alarms": snapshot["alarms"] + self._alarms(heads, not_in_force),
             "data": self._data_status(snapshot["data"]) if self._data and self._data.shared else None,
@@ -59,6 +60,7 @@ class AgentStatus(Agent):
             "jobs": self._job_report(),
             "pairing": self._creator.status(),
         }
+        return status | {"next_step": next_step(status)}
 
     def situation(self) -> dict[str, Any]:
         """Return node, peer, readiness and alarms for notifications. It reads no database and copies little."""

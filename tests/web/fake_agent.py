@@ -23,6 +23,7 @@ from flask_hsmx_cluster.sentence import with_keys
 from flask_hsmx_cluster.settings import model as settings
 from flask_hsmx_cluster.settings import rules
 
+from ..unit.rehearsal.examples import RehearsalVerbs
 from .renewing import Renewing
 
 OWN_ID, PEER_ID = "a" * 32, "b" * 32
@@ -40,7 +41,7 @@ def port(name: str, *addresses: str, carrier: bool = True) -> Json:
             "kind": "ethernet", "mtu": 1500}
 
 
-class FakeAgent:
+class FakeAgent(RehearsalVerbs):
     """The verbs, over an in-memory cluster. Tests set its attributes to make it say something else."""
 
     def __init__(self) -> None:

@@ -23,7 +23,10 @@ from .fake_agent import (
 )
 
 #: Pages that need arguments.
-_WITH_ARGUMENTS = {"settings": "?tab=settings", "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}"}
+_WITH_ARGUMENTS = {
+    "settings": "?tab=settings", "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
+    "rehearsal_sheet": "rehearsal/sheets/00000001", "incident": f"history/incidents/{FAILOVER['id']}",
+}  # fmt: skip
 _SILENT = "gateway-b stopped answering (no heartbeat on any path for 131 ms)"
 
 
@@ -44,7 +47,7 @@ def forming(agent: FakeAgent) -> None:
 def healthy(agent: FakeAgent) -> None:
     agent.form()
     agent.data, agent.verified = data_status(), compared()
-    agent.files = files(files_tree("alike"), role="active")
+    agent.files = files(files_tree("watched"), role="active")
     _took_over(agent, 17_280.0, "an operator requested a failover")
 
 
@@ -63,7 +66,7 @@ def failed_over(agent: FakeAgent) -> None:
     healthy(agent)
     fault = "no cable or carrier on lan0"
     agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
-    agent.data, agent.files = following_status(), files(files_tree("alike"))
+    agent.data, agent.files = following_status(), files(files_tree("equal"))
     agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
     agent.alarms = [alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.",
                           "Check its cable and switch port.", 12.0)]
