@@ -116,7 +116,7 @@ class _State:
         """Call the agent, then send the verb's signal."""
         with user.acting(self.user_name() if VERBS[verb].changes else ""):
             result = self.client.call(verb, **arguments)
-        if VERBS[verb].signal:
+        if VERBS[verb].signal and not arguments.get("dry_run"):
             signal_name, *names = VERBS[verb].signal
             signal = getattr(signals, signal_name)
             app = current_app._get_current_object()  # type: ignore[attr-defined]

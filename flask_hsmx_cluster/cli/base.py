@@ -24,7 +24,6 @@ from ..settings import fields, parsing, rules
 from ..settings import model as settings
 from ..settings.values import Json
 from ..text import status as words
-from ..translate import gettext as _
 from ..verbs import Argument
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -142,7 +141,7 @@ def in_force() -> Json:
     """
     held = call("settings")
     if not held["formed"]:
-        raise RequestRefused("This gateway is not in a cluster.", "Create one, or join one.")
+        raise RequestRefused("This gateway is not in a cluster.", "Create a cluster, or join one.")
     return held
 
 
@@ -179,34 +178,60 @@ END = Typed("ADDRESS/PREFIX@PORT", fields.end)
 def ends(function: Function) -> Function:
     """Add the options for this gateway's link addresses."""
     for name, required, text in (
-        ("--service", False, "Own address in the guests' network."),
-        ("--backup", False, "Own address on the backup interface."),
-        ("--sync", True, "Own address on the cable between the gateways."),
+        ("--service", False, "Own address in the guest network."),
+        ("--backup", False, "Own address on the backup link."),
+        ("--sync", True, "Own address on the sync link."),
     ):
         function = click.option(name, type=END, required=required, help=text)(function)
     return function
 
 
-def save(held: Json, wanted: Json, as_json: bool) -> None:
+def save(held: Json, wanted: Json, as_json: bool, **how: Any) -> None:
     """Check settings in dict form, propose them to the agent, and print the result.
 
     :param held: the agent's answer to ``settings``, on which they are based.
+    :param how: further arguments of the verb ``propose``.
     """
-    answer = propose(held, wanted)
+    print_saved(propose(held, wanted, **how), len(wanted["nodes"]) > 1, as_json)
+
+
+def print_saved(answer: Json, paired: bool, as_json: bool) -> None:
+    """Print the result of saving settings, or of a dry run."""
     if as_json:
         return print_json(answer)
-    say(_("Saved as revision %(n)s.", n=answer["revision"]))
-    if not answer["delivered"] and len(wanted["nodes"]) > 1:
-        say(_("The other gateway is not reachable: it gets this as soon as it is."))
+    if answer.get("dry_run"):
+        print_differences(answer)
+        for old, new in answer["moves"].items():
+            say(f"{old} would stop answering. Use {new} instead.")
+        return say("Nothing was saved." if answer["differences"] else "Nothing would change.")
+    say(f"Saved as revision {answer['revision']}.")
+    if not answer["delivered"] and paired:
+        say("The other gateway is not reachable. It gets the settings automatically when it is back.")
+    print_unconfirmed(answer.get("unconfirmed"))
     if answer["unprobed"]:
         say(words.unprobed(answer["unprobed"]))
     return None
 
 
-def propose(held: Json, wanted: Json) -> Json:
+def print_differences(found: Json) -> None:
+    for line in found["differences"]:
+        say(f"  {line['label']}: {line['before']} -> {line['after']}")
+    if found["more_differences"]:
+        say(f"  More changes: {found['more_differences']}")
+
+
+def print_unconfirmed(waiting: Json | None) -> None:
+    if waiting:
+        say(f"The former settings return in {waiting['left_s']:.0f} s unless you run, on either gateway: "
+            "flask cluster settings confirm")
+        if not waiting["on_both"]:
+            say("Only this gateway can undo the change: the other gateway is unreachable or runs an older version.")
+
+
+def propose(held: Json, wanted: Json, **how: Any) -> Json:
     """Check settings in dict form, propose them to the agent, and return its answer."""
     checked(wanted, held["node_id"])
-    return call("propose", settings=wanted, base_revision=held["revision"])
+    return call("propose", settings=wanted, base_revision=held["revision"], **how)
 
 
 def checked(wanted: Json, node_id: str) -> None:

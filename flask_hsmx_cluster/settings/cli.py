@@ -4,15 +4,31 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
+from functools import partial
 
 import click
+from flask.cli import AppGroup, with_appcontext
 
-from ..cli.base import call, command, in_force, print_json, read_password, save, say
+from ..cli.base import (
+    Command,
+    Function,
+    Time,
+    call,
+    cluster,
+    command,
+    in_force,
+    print_differences,
+    print_json,
+    print_saved,
+    print_unconfirmed,
+    read_password,
+    save,
+    say,
+)
 from ..errors import ChecksFailed, Finding
-from ..text import status as words
-from ..translate import gettext as _
 from ..verbs import VERBS
-from . import fields, parsing
+from . import differences, fields, parsing
+from .model import CONFIRM_WITHIN_S
 from .values import Json
 
 
@@ -44,7 +60,26 @@ def list_entries(
             say(text)
 
 
-@command
+def _how_to_save(function: Function) -> Function:
+    """Add the options that save on trial, or not at all."""
+    function = click.option("--dry-run", is_flag=True, help="Show what would change; save nothing.")(function)
+    return click.option(
+        "--confirm-within", type=Time("s", click.IntRange(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2])),
+        help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
+    )(function)
+
+
+def _how(confirm_within: int | None, dry_run: bool) -> Json:
+    """Return only the options that were given: an older agent knows neither."""
+    return {name: value for name, value in (("confirm_within_s", confirm_within), ("dry_run", dry_run)) if value}
+
+
+class _Settings(Command, AppGroup):
+    """A command that also has subcommands."""
+
+
+@cluster.group("settings", cls=_Settings, invoke_without_command=True,
+               short_help="Show, change or restore the settings.")
 @click.option("--set", "edits", multiple=True, metavar="KEY=VALUE",
               help="heartbeat_ms, ping_pongs, lease_s, boot_hold_s, announce_refresh_s, "
                    "stale_wait_s (or never), preferred (a gateway's name, or none), preferred_delay_min, references, "
@@ -52,46 +87,114 @@ def list_entries(
                    "virtual_ip.2, or sync., backup., service. with a gateway's name. May be repeated. "
                    "A time may have its unit: 200ms.")
 @click.option("--keep", type=click.Choice(VERBS["resolve_conflict"].arguments["keep"].schema["enum"]),
-              help="Where both gateways were changed while apart: keep what was entered on this one, or on the other.")
-def _settings(edits: tuple[str, ...], keep: str | None, as_json: bool) -> None:
-    """Show the cluster's settings, change some of them, or choose between two."""
-    if keep and edits:
-        raise click.UsageError(_("Choose first, then change."))
-    if keep:
+              help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.")
+@_how_to_save
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@with_appcontext
+def _settings(
+    edits: tuple[str, ...], keep: str | None, confirm_within: int | None, dry_run: bool, as_json: bool
+) -> None:
+    """Show the cluster's settings, change some of them, or resolve a conflict."""
+    how = _how(confirm_within, dry_run)
+    if click.get_current_context().invoked_subcommand:
+        if edits or keep or how or as_json:
+            raise click.UsageError("Put the options after the subcommand.")
+    elif keep and edits:
+        raise click.UsageError("Resolve the conflict with --keep first, then change the settings.")
+    elif edits:
+        _change(edits, as_json, how)
+    elif how:
+        raise click.UsageError("--confirm-within and --dry-run need --set.")
+    elif keep:
         answer = call("resolve_conflict", keep=keep)
-        if as_json:
-            return print_json(answer)
-        return say(_("Settled: revision %(n)s is in force.", n=answer["revision"]))
-    if edits:
-        held = in_force()
-        wanted = copy.deepcopy(held["settings"])
-        for edit in edits:
-            apply_edit(wanted, edit)
-        ports = {port["name"] for port in call("ports")["ports"]}
-        for virtual_ip in wanted["virtual_ips"]:
-            virtual_ip["port"] = parsing.port(virtual_ip["port"], ports)
-        return save(held, wanted, as_json)
-    held = call("settings")
+        _report(answer, f"The conflict is resolved: revision {answer['revision']} is in force.", as_json)
+    elif as_json:
+        print_json(call("settings"))
+    else:
+        _print_settings(call("settings"))
+
+
+_subcommand = partial(command, group=_settings)
+
+
+@_subcommand
+def confirm(as_json: bool) -> None:
+    """Keep the unconfirmed settings."""
+    answer = call("confirm_settings")
+    _report(answer, f"Revision {answer['revision']} is confirmed and stays in force.", as_json)
+    if not answer["delivered"] and not as_json:
+        say("The other gateway is not reachable. If it is running and stays cut off, it restores the former settings.")
+
+
+@_subcommand
+def revert(as_json: bool) -> None:
+    """Undo the unconfirmed settings now."""
+    answer = call("revert_settings")
+    _report(answer, f"The former settings are back, as revision {answer['revision']}.", as_json)
+
+
+@_subcommand
+@click.option("--before", type=click.IntRange(1, 2**31), metavar="REVISION", help="List older revisions than this.")
+def revisions(before: int | None, as_json: bool) -> None:
+    """List the latest revisions and their changes."""
+    found = call("revisions", **({"before": before} if before else {}))
     if as_json:
-        return print_json(held)
-    if not held["formed"]:
-        return say(_("This gateway is not in a cluster."))
-    for label, text in words.rows(held["settings"]).items():
-        say(f"{label + ':':32} {text}")
-    say(f"{_('Preferred gateway') + ':':32} {words.preference_setting(held['settings'])}")
-    say(_("Revision %(n)s, saved on %(name)s.", n=held["revision"], name=held["author"]))
-    if held["conflict"] is not None:
-        _print_conflict(held)
+        return print_json(found)
+    for one in found["revisions"]:
+        who = "restored automatically" if one["automatic"] else _saved_by(one)
+        say(f"Revision {one['revision']}{' (in force)' if one['in_force'] else ''}, {one['changed_at']}, {who}")
+        print_differences(one)
+    if found["more"]:
+        say(f"Older revisions: flask cluster settings revisions --before {found['revisions'][-1]['revision']}")
     return None
 
 
-def _print_conflict(held: Json) -> None:
-    mine, theirs = words.apart(held)
-    say(_("Both gateways were changed while they could not reach each other. They differ in:"))
-    for label, here, there in words.compare(mine["settings"], theirs["settings"]):
-        if here != there:
-            say("  " + _("%(label)s: %(here)s here, %(there)s there", label=label, here=here, there=there))
-    say(_("Keep this gateway's with `flask cluster settings --keep mine`, the other one's with `--keep theirs`."))
+@_subcommand
+@click.argument("revision", type=click.IntRange(1, 2**31))
+@_how_to_save
+def restore(revision: int, confirm_within: int | None, dry_run: bool, as_json: bool) -> None:
+    """Go back to a revision, as a new revision."""
+    paired = len(in_force()["settings"]["nodes"]) > 1
+    print_saved(call("restore_revision", revision=revision, **_how(confirm_within, dry_run)), paired, as_json)
+
+
+def _report(answer: Json, text: str, as_json: bool) -> None:
+    if as_json:
+        print_json(answer)
+    else:
+        say(text)
+
+
+def _change(edits: tuple[str, ...], as_json: bool, how: Json) -> None:
+    held = in_force()
+    wanted = copy.deepcopy(held["settings"])
+    for edit in edits:
+        apply_edit(wanted, edit)
+    ports = {port["name"] for port in call("ports")["ports"]}
+    for virtual_ip in wanted["virtual_ips"]:
+        virtual_ip["port"] = parsing.port(virtual_ip["port"], ports)
+    save(held, wanted, as_json, **how)
+
+
+def _saved_by(revision: Json) -> str:
+    return f"saved{' by ' + revision['user'] if revision.get('user') else ''} on {revision['author']}"
+
+
+def _print_settings(held: Json) -> None:
+    if not held["formed"]:
+        return say("This gateway is not in a cluster.")
+    for label, text in differences.lines(held["settings"]).items():
+        say(f"{label + ':':32} {text}")
+    say(f"Revision {held['revision']}, {_saved_by(held)}.")
+    print_unconfirmed(held.get("unconfirmed"))
+    if held["conflict"] is not None:
+        mine, theirs = differences.sides(held)
+        say("Both gateways were changed while they could not reach each other. They differ in:")
+        for label, here, there in differences.differences(mine["settings"], theirs["settings"]):
+            say(f"  {label}: {here} here, {there} there")
+        say("Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
+            "`--keep theirs`.")
+    return None
 
 
 def apply_edit(wanted: Json, edit: str) -> None:
@@ -104,7 +207,7 @@ def apply_edit(wanted: Json, edit: str) -> None:
     group, _dot, part = key.partition(".")
     try:
         if not equals:
-            raise ValueError(_("Write KEY=VALUE."))
+            raise ValueError("Write KEY=VALUE.")
         if key in parsing.UNITS:
             wanted["advanced"][key] = parsing.parse_time(value, parsing.UNITS[key])
         elif key == "stale_wait_s":
@@ -119,16 +222,16 @@ def apply_edit(wanted: Json, edit: str) -> None:
         elif group in ("sync", "backup", "service"):
             _set_end(wanted, group, part, value)
         else:
-            raise ValueError(_("There is no such setting."))
+            raise ValueError("There is no such setting.")
     except ValueError as error:
         raise ChecksFailed([Finding(
-            "malformed", f"{edit[:80]}: {error}", _("Write it as `flask cluster settings --help` says."))]) from None
+            "malformed", f"{edit[:80]}: {error}", "Write it as `flask cluster settings --help` says.")]) from None
 
 
 def _node_id(wanted: Json, name: str) -> str:
     node_id: str | None = next((node["node_id"] for node in wanted["nodes"] if node["name"] == name), None)
     if node_id is None:
-        raise ValueError(_("No gateway is called %(name)s.", name=name))
+        raise ValueError(f"No gateway is called {name}.")
     return node_id
 
 

@@ -1,23 +1,22 @@
-"""The settings form, and the choice between two conflicting revisions."""
+"""The settings form, the confirmation of a change, the list of revisions, and the choice in a conflict."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from flask import Blueprint, flash, jsonify, redirect, request, url_for
+from flask import Blueprint, jsonify, make_response, redirect, render_template, request, url_for
 
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..interfaces import web as interfaces_web
 from ..networks import edit as networks_edit
-from ..text import status as words
 from ..translate import gettext as _
 from ..web import forms
 from ..web import page as web_page
 from ..web.access import needs
 from ..web.form_fields import Ports
-from ..web.page import FLASH, Answer, call, demand, http_status, page, say_saved
+from ..web.page import Answer, call, demand, http_status, page, say_saved, show_message
+from . import differences, review, rules
 from . import model as settings
-from . import rules
 
 
 def register(blueprint: Blueprint) -> None:
@@ -28,8 +27,15 @@ def register(blueprint: Blueprint) -> None:
         ("/peer-ports", peer_ports, "GET"),
         ("/conflict", conflict_page, "GET"),
         ("/conflict", resolve_conflict, "POST"),
+        ("/revisions", revisions, "GET"),
+        ("/revisions/<int(max=2147483647):number>", restore_page, "GET"),
+        ("/revisions/<int(max=2147483647):number>", restore_revision, "POST"),
+        ("/revisions/trial.json", revision_trial, "GET"),
+        ("/revisions/confirm", confirm_settings, "POST"),
+        ("/revisions/revert", revert_settings, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
+    blueprint.context_processor(lambda: {"settings_trial": review.banner})
 
 
 @needs("view")
@@ -50,22 +56,26 @@ def save() -> Answer:
     held = call("settings")
     if not held["formed"]:
         return redirect(url_for(".index"))
-    status, ports = call("status"), web_page.ports()
-    form = forms.SettingsForm()
+    ports, form, action = web_page.ports(), forms.SettingsForm(), request.form.get("action")
     turned = form.turn_to(held["node_id"])
     form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
+    if action == "preview":
+        return _preview(form, held, ports) if not turned else ("", 204)
+    status = call("status")
     if turned:
         form.attach([Finding(
             "other_gateway",
-            _("%(name)s answers here now; it was the other gateway when this page was opened.",
+            _("A failover has happened since this page was opened: %(name)s answers at this address now.",
               name=status["node"]["name"]),
-            _("The two columns are swapped accordingly. Look at them, and save again."))])
+            _("The two columns have been swapped to match. Check them, and save again."))])
         return _settings_page(form, status, held, code=409)
-    if request.form.get("action") == "fetch":
+    if action == "edit":
+        return _settings_page(form, status, held)
+    if action == "fetch":
         return _settings_page(form, status, held, unmatched=_fetch_into(form, ports))
-    if request.form.get("action") == "fetch_interfaces":
+    if action == "fetch_interfaces":
         return _settings_page(form, status, held, interface_notes=interfaces_web.fetch_into(form, held))
-    if request.form.get("action") == "read_back":
+    if action == "read_back":
         return _settings_page(form, status, held, look=True)
     if not form.validate_on_submit():
         return _settings_page(form, status, held, code=422)
@@ -78,9 +88,9 @@ def save() -> Answer:
         # The agent checks again, but it first waits for the peer, and its other refusals carry no warnings.
         if form.attach(rules.check(settings.from_dict(wanted), {held["node_id"]: ports})):
             return _settings_page(form, status, held, code=422)
-        if request.form.get("action") == "check":
+        if action == "check":
             return _settings_page(form, status, held, checklist=preflight(form, wanted))
-        answer = call("propose", settings=wanted, base_revision=held["revision"])
+        answer = review.propose(held, wanted, url_for(".index", tab="settings"), editable=True)
     except ChecksFailed as error:
         form.attach(error.findings)
         return _settings_page(form, status, held, code=422)
@@ -92,7 +102,20 @@ def save() -> Answer:
     say_saved(answer, bool(form.peer_id))
     if wanted.get("interfaces") != held["settings"].get("interfaces"):  # show the addresses as the kernels have them
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
-    return redirect(url_for(".index"), 303)
+    return redirect(url_for(".index", tab="settings"), 303)
+
+
+def _preview(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> Answer:
+    """Return what saving would change, for the save bar; nothing while the form is incomplete or outdated."""
+    if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(held["revision"])):
+        return "", 204
+    try:
+        changes = review.changes(held, _typed_settings(form, held, ports))
+    except ChecksFailed:
+        return "", 204
+    response = make_response(render_template("hsmx_cluster/parts/revision_changes.html", changes=changes))
+    response.headers["X-HSMX-Preview"] = "1"  # tells it from a login page
+    return response
 
 
 def _settings_page(
@@ -106,14 +129,14 @@ def _settings_page(
     return page("settings", form=form, status=status, held=held, ports=ports, proposal=None, **extra), code
 
 
-def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[tuple[str, str, str]]:
+def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[differences.Line]:
     """Return what differs between the form and the settings that somebody saved meanwhile.
 
     The form is then based on the present revision: saving again overwrites it knowingly.
     """
     form.base_revision.data = str(held["revision"])
     typed = _typed_settings(form, held, web_page.ports())
-    return words.compare(typed, held["settings"])
+    return differences.compare(typed, held["settings"])
 
 
 def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> dict[str, Any]:
@@ -138,8 +161,8 @@ def _fetch_into(form: forms.SettingsForm, ports: Ports) -> list[Finding]:
 def _unmatched(name: str) -> Finding:
     return Finding(
         "port_unmatched",
-        _("%(port)s: the other gateway has no port of this name with one clear address.", port=name),
-        _("Enter the other gateway's port and address by hand."), blocking=False,
+        _("%(port)s: the other gateway has no interface of this name with a single matching address.", port=name),
+        _("Enter the other gateway's interface and address manually."), blocking=False,
     )
 
 
@@ -168,8 +191,8 @@ def conflict_page() -> Answer:
     held = call("settings")
     if held["conflict"] is None:
         return redirect(url_for(".index"))
-    mine, theirs = words.apart(held)
-    lines = words.compare(mine["settings"], theirs["settings"])
+    mine, theirs = differences.sides(held)
+    lines = differences.compare(mine["settings"], theirs["settings"])
     return page("conflict", mine=mine, theirs=theirs, lines=lines, form=forms.ConflictForm(formdata=None))
 
 
@@ -179,8 +202,83 @@ def resolve_conflict() -> Answer:
     form = forms.ConflictForm()
     demand(form)
     answer = call("resolve_conflict", keep=form.keep.data)
-    flash(_("Settled: revision %(n)s is in force.", n=answer["revision"]), FLASH)
+    show_message(_("The conflict is resolved: revision %(n)s is in force.", n=answer["revision"]))
     return redirect(url_for(".index"), 303)
+
+
+@needs("view")
+def revisions() -> Answer:
+    """List the revisions, each with its changes."""
+    status = call("status")
+    if status["cluster"] is None:
+        return redirect(url_for(".index"))
+    before = request.args.get("before", 0, type=int)
+    return page("revisions", status=status, **call("revisions", **({"before": before} if 0 < before < 2**31 else {})))
+
+
+@needs("administer")
+def restore_page(number: int) -> Answer:
+    """Show what going back to a revision would change."""
+    found = call("restore_revision", revision=number, dry_run=True)
+    form = forms.RevisionForm(formdata=None, data={"base_revision": str(found["revision"])})
+    return page(
+        "revision_review", heading=_("Go back to revision %(n)s", n=number), editable=False,
+        changes={**found, "moves": review.linked(found["moves"]), "within_s": review.WITHIN_S},
+        fields=[(field.name, field._value()) for field in form], cancel_url=url_for(".revisions"),
+    )  # fmt: skip
+
+
+@needs("administer")
+def restore_revision(number: int) -> Answer:
+    """Save a former revision as a new one, on trial."""
+    demand(forms.RevisionForm())
+    answer = call("restore_revision", revision=number, base_revision=_posted("base_revision"),
+                  confirm_within_s=review.WITHIN_S)  # fmt: skip
+    say_saved(answer, call("status")["peer"] is not None)
+    return redirect(url_for(".revisions"), 303)
+
+
+@needs("view")
+def revision_trial() -> Answer:
+    """Return whether settings wait for their confirmation; the banner polls this."""
+    cluster = call("status")["cluster"] or {}
+    return jsonify(unconfirmed=cluster.get("unconfirmed"), reverted=cluster.get("reverted"))
+
+
+@needs("administer")
+def confirm_settings() -> Answer:
+    """Keep the settings on trial."""
+    demand(forms.ActionForm())
+    answer = call("confirm_settings", revision=_posted("revision"))
+    if answer["delivered"]:
+        show_message(_("Revision %(n)s is confirmed and stays in force.", n=answer["revision"]))
+    else:
+        show_message(_("Revision %(n)s is confirmed, but the other gateway is not reachable. If it is running and "
+                       "stays cut off, it restores the former settings.", n=answer["revision"]), "warn")
+    return _back()
+
+
+@needs("administer")
+def revert_settings() -> Answer:
+    """Undo the settings on trial now."""
+    demand(forms.ActionForm())
+    answer = call("revert_settings", revision=_posted("revision"))
+    show_message(_("The former settings are back, as revision %(n)s.", n=answer["revision"]))
+    return _back()
+
+
+def _posted(name: str) -> int:
+    number = request.form.get(name, 0, type=int)
+    if not 0 < number < 2**31:
+        raise RequestRefused(_("The request names no revision."), _("Reload the page, and press the button again."))
+    return number
+
+
+def _back() -> Answer:
+    """Return to the page that showed the banner, if that is one of the cluster's."""
+    home, target = url_for(".index"), request.form.get("next", "")
+    ours = target.startswith(home) and target.isprintable() and not target.startswith(("//", "/\\"))
+    return redirect(target.removesuffix("?") if ours else home, 303)
 
 
 def preflight(form: forms.ClusterForm, wanted: dict[str, Any] | None) -> list[dict[str, Any]]:

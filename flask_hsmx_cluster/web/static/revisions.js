@@ -1,0 +1,108 @@
+// Saving with a way back: shows the changes while one types, follows an address that moves, and counts down.
+// Without it, the changes are shown on a page of their own, and the new address is a link.
+
+const TYPING_PAUSE_MS = 250;
+const POLL_MS = 1000;
+const SILENT_AFTER_MS = 1500;
+
+const pause = (ms) => new Promise((done) => setTimeout(done, ms));
+
+// Resolves with the state of the trial; with {} if the answer is something else, and with null if there is none.
+async function ask(url) {
+  try {
+    const response = await fetch(url, {
+      headers: {Accept: "application/json"}, cache: "no-store", redirect: "manual", signal: AbortSignal.timeout(SILENT_AFTER_MS),
+    });
+    return await response.json().catch(() => ({}));
+  } catch {
+    return null;
+  }
+}
+
+// The answer to a request that removes its own address never arrives. If one does, it replaces this page first.
+async function follow(probeUrl, newUrl) {
+  for (let silent = 0; silent < 2;) {
+    silent = await ask(probeUrl) ? 0 : silent + 1;
+    if (!silent) await pause(POLL_MS / 4);
+  }
+  location.assign(newUrl);
+}
+
+// ---- before saving ----
+
+const preview = document.querySelector("[data-preview]");
+if (preview) {
+  const form = preview.closest("form");
+  const save = form.querySelector("[data-save]");
+  const content = () => String(new URLSearchParams(new FormData(form)));
+  let seen = null;
+  let timer;
+
+  const show = async () => {
+    const typed = content();
+    let html = "";
+    try {
+      const response = await fetch(form.getAttribute("action"), {
+        method: "POST", body: new URLSearchParams(`${typed}&action=preview`), redirect: "error",
+      });
+      if (response.headers.has("X-HSMX-Preview")) html = (await response.text()).trim();
+    } catch {
+      // Save then shows the changes on a page of their own.
+    }
+    if (typed !== content()) return;
+    preview.innerHTML = html;
+    seen = html ? typed : null;
+  };
+
+  form.addEventListener("input", () => {
+    clearTimeout(timer);
+    timer = setTimeout(show, TYPING_PAUSE_MS);
+  });
+  save.addEventListener("click", () => { save.value = seen === content() ? "apply" : "review"; });
+}
+
+document.addEventListener("submit", ({target, submitter}) => {
+  const move = submitter?.value === "apply" && target.querySelector("[data-continue-at]");
+  if (!move) return;
+  submitter.setAttribute("aria-busy", "true");
+  follow(move.dataset.probe, move.dataset.continueAt);
+});
+
+// ---- after saving ----
+
+const banner = document.querySelector("[data-trial]");
+if (banner) {
+  const {trial, url, back} = banner.dataset;
+  let end = performance.now() + 1000 * Number(banner.dataset.left);
+  let leaving = false;
+  let typed = Boolean(document.querySelector("form [data-focus]"));
+  const left = () => Math.max(0, (end - performance.now()) / 1000);
+
+  document.addEventListener("input", () => { typed = true; });
+  document.addEventListener("submit", ({submitter}) => {
+    leaving = true;
+    if (back && submitter?.hasAttribute("data-undo")) follow(url, back);
+  });
+  setInterval(() => {
+    banner.querySelector("[data-seconds]").firstChild.data = Math.floor(left());
+    banner.querySelector("progress").value = left();
+  }, 200);
+
+  for (let silent = 0; !leaving;) {
+    await pause(POLL_MS);
+    const state = await ask(url);
+    silent = state ? 0 : silent + 1;
+    if (leaving) break;
+    if (state?.unconfirmed?.revision === Number(trial)) {
+      end = performance.now() + 1000 * state.unconfirmed.left_s;
+    } else if (state && "unconfirmed" in state) {
+      // Somebody has decided, or the time is up. Reloading would lose what is typed.
+      if (typed && !state.reverted) banner.remove();
+      else location.assign(banner.querySelector("[name=next]")?.value || location.pathname + location.search);
+      break;
+    } else if (back && silent >= 2 && !left()) {
+      location.assign(back);
+      break;
+    }
+  }
+}
