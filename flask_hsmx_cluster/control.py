@@ -30,6 +30,7 @@ from .errors import (
     PeerUnavailable,
     Replaced,
     RequestRefused,
+    cause_of,
 )
 from .sentence import Sentence, restored
 from .verbs import MAX_LINE, MAX_MAINTENANCE_S, VERBS, Verb
@@ -43,6 +44,8 @@ __all__ = [
 MAX_MESSAGE = 640 * 1024
 #: Most findings kept of a received error, and most characters of each text.
 MAX_FINDINGS, MAX_WORDS = 200, 2000
+
+SEE_LOG = Sentence("Check the agent's log: journalctl -u hsmx-cluster-agent")
 
 _ERRORS: dict[str, type[ClusterError]] = {
     kind.code: kind
@@ -78,17 +81,17 @@ class ControlClient:
         except TimeoutError:
             raise AgentUnavailable(Sentence("The agent did not answer within %(seconds)s s.",
                                             seconds=f"{timeout_s:.0f}"),
-                                   "See the agent's log.") from None
+                                   SEE_LOG) from None
         except PermissionError:
             raise NotAllowed(
                 Sentence("User id %(geteuid)s may not reach the cluster agent's socket.", geteuid=os.geteuid()),
-                "Put that user into the agent's group (usermod -aG hsmx-cluster USER), then restart the web app: it "
-                "keeps the groups that it was started with.",
+                Sentence("Add that user to the agent's group (usermod -aG hsmx-cluster USER), then restart the "
+                         "web app."),
             ) from None
         except OSError as error:
             raise AgentUnavailable(
-                Sentence("The cluster agent is not running on this gateway (%(why)s).", why=error.strerror or error),
-                "Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`.",
+                Sentence("The cluster agent is not running on this gateway (%(why)s).", why=cause_of(error)),
+                Sentence("Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`."),
             ) from None
         return _result(answer)
 
@@ -108,7 +111,7 @@ def _result(answer: bytes) -> dict[str, Any]:
     try:
         return result_from_dict(json.loads(answer))
     except ValueError:
-        raise AgentUnavailable("The agent's answer was cut off.", "See the agent's log.") from None
+        raise AgentUnavailable(Sentence("The agent's answer was cut off."), SEE_LOG) from None
 
 
 def read_json(data: bytes) -> Any:

@@ -296,7 +296,7 @@ class HSMXCluster:
         return function
 
     def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
-        """Return the rules that the peer needs, and findings about rules that allow more; see docs/firewall.md.
+        """Return the rules that the peer needs, and findings about rules that allow more.
 
         :param peers: its addresses; none: those of the settings in force.
         :raises AgentUnavailable: the agent does not run.
@@ -365,9 +365,9 @@ def _host_rules(function: FirewallRules) -> list[Any]:
     try:
         return list(function())
     except Exception as error:
-        log.exception("The rules of the host's firewall cannot be had")
+        log.exception("The rules of the host's firewall cannot be read")
         raise ConfigError(
-            f"The host's firewall rules cannot be had: {type(error).__name__}.", "See the web app's log."
+            f"The host's firewall rules cannot be read: {type(error).__name__}.", "See the web app's log."
         ) from error
 
 
@@ -474,6 +474,6 @@ def _checked_metadata(metadata: Any) -> MetaData | None:
     if metadata is None or isinstance(metadata, MetaData):
         return metadata
     raise ConfigError(
-        f"metadata is no SQLAlchemy MetaData, but {type(metadata).__name__}.",
+        f"metadata is not an SQLAlchemy MetaData, but {type(metadata).__name__}.",
         "Give the metadata of your models: Base.metadata.",
     )

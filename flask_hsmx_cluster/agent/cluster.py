@@ -23,6 +23,7 @@ from ..interfaces import config as interfaces_config
 from ..interfaces.manager import Addresses, AddressSetter, InterfaceManager
 from ..preflight.checks import MIN_PROTOCOL, Facts
 from ..preflight.cloned_image import digest
+from ..sentence import Sentence
 from ..settings.revisions import Heads, drop_prepared
 from ..version import PROTOCOL, __version__
 from .config import AgentConfig
@@ -75,8 +76,8 @@ class Cluster:
             self.store.record(
                 "foreign_machine",
                 "critical",
-                "This gateway's node store was written on another machine: it stays out of the cluster.",
-                ["neither the machine id nor the network cards are those that the store knows"],
+                Sentence("This gateway's node store was written on another machine: it stays out of the cluster."),
+                [Sentence("the machine id or the network cards differ from those in the node store")],
             )
 
     def become_own_machine(self) -> None:
@@ -116,13 +117,15 @@ class Cluster:
         """
         heads = self.heads()
         if heads is None:
-            raise RequestRefused("This gateway is not in a cluster.", "Create one, or join the other gateway's.")
+            raise RequestRefused(Sentence("This gateway is not in a cluster."),
+                                 Sentence("Create a cluster, or join one."))
         return heads
 
     def require_unformed(self) -> None:
         """Raise :class:`RequestRefused` if this gateway is in a cluster."""
         if self.heads() is not None:
-            raise RequestRefused("This gateway is in a cluster already.", "Leave that cluster first.")
+            raise RequestRefused(Sentence("This gateway is in a cluster already."),
+                                 Sentence("Leave that cluster first."))
 
     def has_peer(self, heads: Heads) -> bool:
         """Whether there is another gateway in the cluster."""
@@ -168,7 +171,8 @@ class Cluster:
         """Return the key that signs."""
         keys = self.store.keys()
         if not keys:
-            raise RequestRefused("This gateway has no cluster key.", "Leave the cluster and join it anew.")
+            raise RequestRefused(Sentence("This gateway has no cluster key."),
+                                 Sentence("Leave the cluster, and join it again."))
         return keys[0]
 
     @property
@@ -208,7 +212,8 @@ class Cluster:
         :raises RequestRefused: another one is under way.
         """
         if not self._change_lock.acquire(timeout=CHANGE_TIMEOUT_S):
-            raise RequestRefused("The cluster is being changed at this moment.", "Wait a few seconds and repeat.")
+            raise RequestRefused(Sentence("The cluster is being changed right now."),
+                                 Sentence("Try again in a few seconds."))
         try:
             yield
         finally:
@@ -251,14 +256,15 @@ class Cluster:
         try:
             self.heartbeat.apply(membership)
         except ClusterError as error:  # too late for a rollback
-            self.store.record("apply_failed", "warning", "Shared addresses are not placed anew.", [error.message])
+            self.store.record("apply_failed", "warning", Sentence("The virtual IPs could not be applied again."),
+                              [error.message])
 
     def _restore(self, former: Membership | None) -> None:
         try:
             self.heartbeat.apply(former)
         except ClusterError as error:
             self.store.record(
-                "restore_failed", "critical", "The former settings cannot be brought back.", [error.message]
+                "restore_failed", "critical", Sentence("The former settings could not be restored."), [error.message]
             )
 
     def dissolve(self) -> None:

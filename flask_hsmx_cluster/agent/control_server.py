@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import user
-from ..control import read_json
+from ..control import SEE_LOG, read_json
 from ..errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..heartbeat.selector import LoopEnded
 from ..linux.clock import boot_time_s
@@ -164,10 +164,10 @@ class ControlServer:
             uid = _uid_of(connection)
             if uid not in self._allowed:
                 raise NotAllowed(Sentence("User id %(uid)s may not use the control socket.", uid=uid),
-                                 "Name it in HSMX_CLUSTER_ALLOWED_UIDS.")
+                                 Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."))
             verb, arguments, name = _parse(_read_line(connection, self._slow[uid]))
             if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
-                raise RequestRefused("Too many requests.", "Wait a second.")
+                raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
             with user.acting(name):
                 return {"ok": True, "result": self._carry_out(verb, arguments)}
         except LoopEnded:
@@ -183,11 +183,12 @@ class ControlServer:
     def _carry_out(self, verb: str, arguments: dict[str, Any]) -> dict[str, Any]:
         bound: threading.Semaphore | None = None
         if VERBS[verb].relayed:
-            bound, what = self._relays, "Too many messages from the network at this moment."
+            bound, what = self._relays, Sentence("Too many messages are arriving from the network.")
         elif VERBS[verb].patient:
-            bound, what = self._patient, "Several others wait for the other gateway or the database at this moment."
+            bound, what = self._patient, Sentence("Too many requests are waiting for the other gateway or the "
+                                                  "database.")
         if bound is not None and not bound.acquire(blocking=False):
-            raise RequestRefused(what, "Repeat in a second.")
+            raise RequestRefused(what, Sentence("Try again in a second."))
         try:
             result: dict[str, Any] = getattr(self._service, verb)(**arguments)
             return result
@@ -195,7 +196,7 @@ class ControlServer:
             raise
         except Exception:
             log.exception("The verb %s failed", verb)
-            raise RequestRefused("The agent failed to carry this out.", "See the agent's log.") from None
+            raise RequestRefused(Sentence("The request failed in the agent."), SEE_LOG) from None
         finally:
             if bound is not None:
                 bound.release()
@@ -238,7 +239,7 @@ def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
         data = read_json(line)
         verb, arguments = data["verb"], data.get("arguments", {})
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise RequestRefused("The request is not a line of JSON with a verb.") from None
+        raise RequestRefused(Sentence("The request is not a line of JSON with a verb.")) from None
     if not isinstance(verb, str) or verb not in VERBS or not isinstance(arguments, dict):
         raise RequestRefused(Sentence("There is no verb %(verb)s.", verb=f"{verb!r:.40}"))
     table = VERBS[verb].arguments
@@ -265,13 +266,14 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
         return bytes(line)
     if not slow.acquire(blocking=False):
         connection.shutdown(socket.SHUT_RD)  # nothing more is read, so nothing is waited for
-        raise RequestRefused("Too many half-sent requests of one user.", "Send each request in one go.")
+        raise RequestRefused(Sentence("Too many half-sent requests of one user."),
+                             Sentence("Send each request in one go."))
     try:
         if _read_on(connection, line, READ_TIMEOUT_S):
             return bytes(line)
     finally:
         slow.release()
-    raise RequestRefused("The request did not arrive in time.")
+    raise RequestRefused(Sentence("The request did not arrive in time."))
 
 
 def _read_on(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
@@ -287,10 +289,10 @@ def _read_on(connection: socket.socket, line: bytearray, timeout_s: float) -> bo
         except TimeoutError:
             return False
         if not chunk:
-            raise RequestRefused("The request was cut off.")
+            raise RequestRefused(Sentence("The request was cut off."))
         line += chunk
         if len(line) > MAX_LINE:
-            raise RequestRefused("The request is too long.")
+            raise RequestRefused(Sentence("The request is too long."))
     return True
 
 
@@ -303,7 +305,7 @@ def _uid_of(connection: socket.socket) -> int:
 def _send(connection: socket.socket, answer: dict[str, Any]) -> None:
     line = json.dumps(with_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # its caller would read no further
-        error = RequestRefused("The answer is too long.", "Ask for less; see the agent's log.")
+        error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))
         log.error("An answer of %d bytes was not sent", len(line))
         line = json.dumps({"ok": False, "error": error.as_dict()}).encode() + b"\n"
     connection.settimeout(WRITE_TIMEOUT_S)

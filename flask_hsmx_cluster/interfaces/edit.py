@@ -186,7 +186,7 @@ def fetched(settings: Json, node_id: str, peer_id: str, names: Sequence[str], po
     unmatched += [_only_there(name) for name in only_there[: MAX_REPORTED + 1]]
     shown = [*unmatched[:MAX_REPORTED]]
     if (more := len(names) - len(found) + len(only_there) - len(shown)) > 0:
-        shown.append(ngettext("1 more is unmatched.", "%(n)s more are unmatched.", more))
+        shown.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
     return Fetched(found, tuple(shown))
 
 
@@ -194,13 +194,13 @@ def _why_not(name: str, same: Sequence[Port], links: Sequence[str]) -> str:
     if not same:
         return _("%(port)s is only on this gateway.", port=name)
     if len(same) > 1:
-        return _("%(port)s is named several times by the other gateway: it is not clear which is meant.", port=name)
+        return _("%(port)s is ambiguous: the other gateway lists it several times.", port=name)
     if name in links:
-        return _("%(port)s is the cable between the gateways on the other one.", port=name)
+        return _("%(port)s is a sync or backup link on the other gateway.", port=name)
     if _enterable(same[0]):
         return ""
     if static(same[0]):
-        return _("%(port)s has more than %(n)s addresses on the other gateway: enter those that it is to keep.",
+        return _("%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
                  port=name, n=config.MAX_ADDRESSES)
     if same[0].get("leased"):
         return _("%(port)s has its address from DHCP or a router on the other gateway: nothing to enter.", port=name)
@@ -211,7 +211,7 @@ def _only_there(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
     shown = "".join(sign if sign.isprintable() else "\N{REPLACEMENT CHARACTER}" for sign in name[:NAME_SHOWN])
-    return _("“%(name)s” on the other gateway is no name that a port can have here.",
+    return _("“%(name)s” on the other gateway is not a valid interface name.",
              name=shown + ("…" if len(name) > NAME_SHOWN else ""))
 
 
@@ -234,10 +234,10 @@ def read_back(
 
 def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[Port] | None) -> ReadBack:
     if ports is None:
-        return ReadBack(port, gateway, wanted, None, False, _("has not answered: what it has is not known"))
+        return ReadBack(port, gateway, wanted, None, False, _("did not answer"))
     same = next((candidate for candidate in ports if candidate["name"] == port), None)
     if same is None:
-        return ReadBack(port, gateway, wanted, None, False, _("has no such port now"))
+        return ReadBack(port, gateway, wanted, None, False, _("has no such interface"))
     present = static(same)
     missing = [address for address in wanted if address not in present]
     besides = [address for address in present if address not in wanted]
@@ -245,7 +245,7 @@ def _compared(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[
     if missing:
         words.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
     if besides:
-        words.append(_("%(addresses)s is not of these settings", addresses=", ".join(besides)))
+        words.append(_("%(addresses)s is not in these settings", addresses=", ".join(besides)))
     return ReadBack(port, gateway, wanted, present, not missing and not besides, "; ".join(words))
 
 
@@ -267,7 +267,7 @@ def report(
     :raises RequestRefused: this gateway is in no cluster.
     """
     if not held["formed"]:
-        raise RequestRefused(_("This gateway is not in a cluster."), _("Create one, or join one."))
+        raise RequestRefused(_("This gateway is not in a cluster."), _("Create a cluster, or join one."))
     settings, node_id = held["settings"], held["node_id"]
     peer_id = next((node["node_id"] for node in settings["nodes"] if node["node_id"] != node_id), "")
     shown = rows(settings, node_id, ports)

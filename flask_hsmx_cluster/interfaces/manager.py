@@ -25,7 +25,7 @@ from ipaddress import IPv4Interface, ip_interface
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..errors import ClusterError, ConfigError, Finding, NetworkError
+from ..errors import ClusterError, ConfigError, Finding, NetworkError, cause_of
 from ..linux import file_io
 from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
 from ..linux.ports import Port, read_ports, write_sysctl
@@ -94,8 +94,8 @@ class KernelAddressSetter:
         try:
             return self._ports()[name]
         except KeyError:
-            raise NetworkError(Sentence("There is no port %(name)s on this gateway.", name=name),
-                               "Plug it in, or make it.") from None
+            raise NetworkError(Sentence("This gateway has no interface %(name)s.", name=name),
+                               Sentence("Connect or create the interface.")) from None
 
     @staticmethod
     def _ports() -> dict[str, Port]:
@@ -193,9 +193,10 @@ class InterfaceManager:
             raise
         self._finish(statement)
         self.record(
-            "own_addresses", "info", "This gateway's own addresses were changed in the cluster settings.",
+            "own_addresses", "info", Sentence("This gateway's own addresses were changed in the cluster settings."),
             [f"{port}: {', '.join(map(str, addresses))}" for port, addresses in wanted.items()]
-            + [f"{port}: left to this gateway's own network settings" for port in former.ports if port not in wanted],
+            + [Sentence("%(port)s: managed by this gateway's Network settings again", port=port)
+               for port in former.ports if port not in wanted],
         )
 
     def restore(self, wanted: Addresses | None) -> str:
@@ -285,19 +286,22 @@ class InterfaceManager:
             self._setter.remove(port, address)
         if missing or replaced:
             self.record(
-                "own_addresses_restored", "info", "This gateway's own addresses were set again.",
-                [f"{address} on {port} was missing" for port, address in missing]
-                + [f"{address} on {port} had come back" for port, address in replaced])
+                "own_addresses_restored", "info", Sentence("This gateway's own addresses were set again."),
+                [Sentence("%(address)s on %(port)s was missing", address=address, port=port)
+                 for port, address in missing]
+                + [Sentence("%(address)s on %(port)s had come back", address=address, port=port)
+                   for port, address in replaced])
         if absent := sorted(statement.ports.keys() - present.keys()):
-            return self._report_failure(Sentence("There is no port %(absent)s on this gateway.",
-                                                 absent=", ".join(absent)))
+            return self._report_failure(Sentence("This gateway has no interface %(name)s.",
+                                                 name=", ".join(absent)))
         self._trouble = ""
         return "set again" if missing or replaced else "in place"
 
     def _report_failure(self, text: str) -> str:
         if text != self._trouble:
             self.record(
-                "own_addresses_failed", "warning", "Not all of this gateway's own addresses could be set.", [text])
+                "own_addresses_failed", "warning", Sentence("Not all of this gateway's own addresses could be set."),
+                [text])
         self._trouble = text
         return f"waits: {text}"
 
@@ -336,14 +340,15 @@ def check_new(
                 owner, port = held.get(ip, (node, interface.port))
                 if owner != node and owner not in ports:
                     yield Finding("address_in_use",
-                                  Sentence("%(names)s, which does not answer, may still have %(ip)s on %(port)s.",
+                                  Sentence("%(names)s is not reachable and may still have %(ip)s on %(port)s.",
                                            names=names[owner], ip=ip, port=port),
-                                  "Wait until it answers, and has another address.", where)
+                                  Sentence("Wait until that gateway is reachable and has another address."), where)
                 elif owner != node:
                     yield Finding("address_in_use",
                                   Sentence("%(names)s still has %(ip)s on %(port)s.",
-                                           names=names.get(owner, "The other gateway"), ip=ip, port=port),
-                                  "Give that gateway another address first, save, and then enter this one.", where)
+                                           names=names.get(owner, Sentence("The other gateway")), ip=ip, port=port),
+                                  Sentence("Give that gateway another address first, save, and then enter this one."),
+                                  where)
                 elif ip not in held and left > 0:
                     left -= 1
                     strangers = [mac for mac in _asked(probe, interface.port, ip) if mac not in macs]
@@ -351,7 +356,7 @@ def check_new(
                         yield Finding("address_in_use",
                                       Sentence("Another machine (%(strangers)s) answers for %(ip)s on %(port)s.",
                                                strangers=", ".join(strangers[:3]), ip=ip, port=interface.port),
-                                      "Choose a free address, or take it away from that machine.", where)
+                                      Sentence("Choose an unused address, or remove it from that machine."), where)
 
 
 def _asked(probe: Probe, port: str, address: str) -> list[str]:
@@ -410,5 +415,6 @@ def _write(path: Path, statement: WantedAddresses) -> None:
         file_io.write(path, json.dumps(data), mode=0o640, group=group)
     except OSError as error:
         raise ConfigError(
-            f"The own addresses cannot be written to {path}: {error.strerror}.", "Is the disk full or read-only?"
+            Sentence("The own addresses cannot be saved: %(cause)s.", cause=cause_of(error)),
+            Sentence("Check whether the disk is full or read-only."),
         ) from None

@@ -44,15 +44,22 @@ _ADDRESS = re.compile(r"[0-9A-Fa-f:.]{3,45}")
 _TRUE = {"1", "yes", "y", "true", "t", "on"}
 _FALSE = {"0", "no", "n", "false", "f", "off"}
 WATCH_INTERVAL_S = 60.0
-_DOCS = "docs/networks.md has the lines to write."
+_UNMANAGE = Sentence("On both gateways, configure that program to leave the interface's other addresses alone.")
 _REMEDIES = {
-    "systemd-networkd": f"Put KeepConfiguration=yes into the port's .network file, on both gateways; {_DOCS}",
-    "NetworkManager": f"Make the port one of its unmanaged-devices, on both gateways; {_DOCS}",
+    "systemd-networkd": Sentence(
+        "On both gateways, put KeepConfiguration=yes into [Network] of the interface's .network file. If there are "
+        "routes, also put ManageForeignRoutes=no into [Network] of networkd.conf."),
+    "NetworkManager": Sentence(
+        "On both gateways, put unmanaged-devices=interface-name:NAME into [keyfile] of a file in "
+        "/etc/NetworkManager/conf.d, and run `nmcli general reload`."),
 }
+_IGNORE_CARRIER = Sentence("On both gateways, configure that program not to wait for a carrier on this interface.")
 _CARRIER_REMEDIES = {
-    "systemd-networkd": "In the port's .network file put ConfigureWithoutCarrier=yes and IgnoreCarrierLoss=yes into "
-    "[Network], and RequiredForOnline=no into [Link], on both gateways.",
-    "NetworkManager": "Put ignore-carrier=yes into a [device] section of its configuration, on both gateways.",
+    "systemd-networkd": Sentence(
+        "On both gateways, put ConfigureWithoutCarrier=yes and IgnoreCarrierLoss=yes into [Network] of the "
+        "interface's .network file, and RequiredForOnline=no into [Link]."),
+    "NetworkManager": Sentence(
+        "On both gateways, put ignore-carrier=yes into a [device] section of its configuration."),
 }
 
 
@@ -288,23 +295,26 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
     """
     for manager in managers:
         if manager.removes:
-            what = "addresses and routes" if routes and manager.removes_routes else "addresses"
-            yield Finding("port_managed",
-                          Sentence("%(name)s manages %(removes)s and takes away %(what)s that it has not set.",
-                                   name=manager.name, removes=_few(manager.removes), what=what),
-                          _REMEDIES.get(manager.name, _DOCS), "virtual_ips.0.port", blocking=False)
+            named = {"name": manager.name, "ports": _few(manager.removes)}
+            text = (Sentence("%(name)s manages %(ports)s and removes addresses and routes that it has not set.",
+                             **named)
+                    if routes and manager.removes_routes else
+                    Sentence("%(name)s manages %(ports)s and removes addresses that it has not set.", **named))
+            yield Finding("port_managed", text, _REMEDIES.get(manager.name, _UNMANAGE), "virtual_ips.0.port",
+                          blocking=False)
         if manager.needs_carrier:
             yield Finding("link_needs_carrier",
-                          Sentence("%(name)s waits for a carrier on %(needs_carrier)s: if this gateway boots while "
-                                   "the other one is off, that takes minutes.",
+                          Sentence("%(name)s waits for a carrier on %(needs_carrier)s. If the other gateway is off, "
+                                   "this gateway takes minutes to boot.",
                                    name=manager.name, needs_carrier=_few(manager.needs_carrier)),
-                          _CARRIER_REMEDIES.get(manager.name, _DOCS), blocking=False)
+                          _CARRIER_REMEDIES.get(manager.name, _IGNORE_CARRIER), blocking=False)
         if manager.lists:
             yield Finding("address_listed",
-                          Sentence("The files of %(name)s list %(lists)s: both gateways would have it after a boot.",
+                          Sentence("The files of %(name)s list %(lists)s. After a boot, both gateways would have that "
+                                   "address.",
                                    name=manager.name, lists=_few(manager.lists)),
-                          Sentence("Remove it there, on both gateways: the cluster sets it where it belongs. %(docs)s",
-                                   docs=_DOCS),
+                          Sentence("Remove it from these files on both gateways. The cluster sets it on the active "
+                                   "gateway."),
                           "virtual_ips.0.address", blocking=False)
 
 
@@ -313,9 +323,10 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
     for name in topology.advertised_of(settings):
         if forwards(name, 6) is False:
             yield Finding("not_forwarding",
-                          Sentence("%(name)s does not forward IPv6: guests there are told that this gateway is no "
-                                   "router.", name=name),
-                          "Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway.", blocking=False)
+                          Sentence("%(name)s does not forward IPv6, so this gateway does not advertise itself as a "
+                                   "router there.", name=name),
+                          Sentence("Let the firmware set net.ipv6.conf.all.forwarding to 1 on this gateway."),
+                          blocking=False)
 
 
 class ManagersWatch:
@@ -346,5 +357,5 @@ def _words(manager: OtherManager) -> str:
 
 
 def _few(names: Sequence[str]) -> str:
-    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
-    return ", ".join(names[:3]) + more
+    first = ", ".join(names[:3])
+    return Sentence("%(names)s and %(n)s more", names=first, n=len(names) - 3) if len(names) > 3 else first

@@ -7,12 +7,22 @@ from collections.abc import Iterator, Mapping
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, NetworkIndex, Port, address_fault, own_addresses
+from ..settings.addressing import (
+    LINK_NAMES,
+    NO_MEMBER,
+    PORT_NAME,
+    NetworkIndex,
+    Port,
+    address_fault,
+    bad_address,
+    own_addresses,
+)
 from ..settings.model import Settings
 from ..settings.values import Address, Interface
 from .config import MAX_INTERFACES, NetworkInterface, stated
 
 Known = Mapping[str, Mapping[str, Port]]
+_UNKNOWN = Sentence("an unknown gateway")
 
 
 def overlaid(settings: Settings, known: Known) -> Known:
@@ -67,29 +77,32 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
     }
     if len(settings.interfaces) > MAX_INTERFACES:
         text = Sentence("There are more than %(limit)s network interfaces.", limit=MAX_INTERFACES)
-        yield Finding("count", text, "Remove some.", "interfaces")
+        yield Finding("count", text, Sentence("Remove some."), "interfaces")
     counts = Counter(entry.port for entry in settings.interfaces)
     for entry in settings.interfaces:
         if counts[entry.port] > 1:
-            yield Finding("duplicate", Sentence("%(port)s is entered twice.", port=entry.port), "Remove one.",
+            yield Finding("duplicate", Sentence("%(port)s is entered twice.", port=entry.port), Sentence("Remove one."),
                           f"interfaces.{entry.port}.")
         for node in entry.addresses:
-            where, name = _field(entry.port, node), names.get(node, "The gateway")
+            where, name = _field(entry.port, node), names.get(node, _UNKNOWN)
             if node not in names:
-                yield Finding("interface_node", "An address belongs to an unknown gateway.", NO_MEMBER, where)
+                yield Finding("interface_node", Sentence("An address belongs to an unknown gateway."), NO_MEMBER, where)
             elif not PORT_NAME.fullmatch(entry.port):
-                yield Finding("port_missing", "This is no name of a network port.", "Choose a port.", where)
+                yield Finding("port_missing", Sentence("This is not a valid interface name."),
+                              Sentence("Choose an interface."), where)
             elif (node, entry.port) in cables:
                 yield Finding("on_cable",
-                              Sentence("%(port)s is the %(cables)s port of %(name)s.",
-                                       port=entry.port, cables=cables[node, entry.port], name=name),
-                              "Change its address in that gateway's Network settings, and under Between the gateways.",
+                              Sentence("%(port)s is the interface of the %(link)s on %(name)s.",
+                                       port=entry.port, link=LINK_NAMES[cables[node, entry.port]], name=name),
+                              Sentence("Change its address in that gateway's Network settings, and under Between the "
+                                       "gateways."),
                               where)
             elif node in known and entry.port not in known[node]:
                 yield Finding(
                     "port_missing",
-                    Sentence("%(name)s has no network port %(port)s.", name=name, port=entry.port),
-                    "Port names must be the same on both gateways. Make the port there, or leave the field empty.",
+                    Sentence("%(name)s has no interface %(port)s.", name=name, port=entry.port),
+                    Sentence("Interface names must be the same on both gateways. Create the interface on that "
+                             "gateway, or leave the field empty."),
                     where,
                 )
 
@@ -97,46 +110,44 @@ def _check_ports(settings: Settings, known: Known) -> Iterator[Finding]:
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
     for _entry, _node, address, where in _entries(settings):
         if fault := address_fault(address):
-            yield Finding("address", f"{address} {fault}.", ADDRESS_REMEDY, where)
+            yield bad_address(address, fault, where)
 
 
 def _check_duplicates(settings: Settings, known: Known) -> Iterator[Finding]:
     names = _names(settings)
-    shared: dict[Address, str] = {alias.address.ip: "an IP alias" for alias in settings.aliases}
-    shared |= {network.address.ip: "the gateway's address in a network" for network in settings.networks}
-    shared |= {vip.address.ip: "a virtual IP" for vip in settings.virtual_ips}
+    shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
+    shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
+    shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
     places: dict[Address, list[tuple[str, str]]] = {}  # where each address is entered: gateway and port
     for entry, node, address, _where in _entries(settings):
         places.setdefault(address.ip, []).append((node, entry.port))
     entered = {(node, entry.port) for entry in settings.interfaces for node in entry.addresses}
-    taken: dict[Address, str] = {}  # addresses on links, and on ports that are not in the section
+    taken: dict[Address, tuple[str, str]] = {}  # the same for links, and for ports that are not in the section
     for link in settings.links:
         for node, end in link.ends.items():
             if (node, end.port) not in entered:
-                taken[end.address.ip] = f"{names.get(node, 'The gateway')} has it on {end.port}"
+                taken[end.address.ip] = node, end.port
     for node, ports in known.items():
         for port in ports.values():
             if (node, port["name"]) not in entered:
                 for address in own_addresses(port):
-                    taken.setdefault(address.ip, f"{names.get(node, 'the gateway')} has it on {port['name']}")
+                    taken.setdefault(address.ip, (node, port["name"]))
     for entry, node, address, where in _entries(settings):
         ip = address.ip
         if ip in shared:
             yield Finding("is_shared",
-                          Sentence("%(ip)s is %(shared)s: it moves, and is no gateway's own.",
+                          Sentence("%(ip)s is %(shared)s and cannot also be a gateway's own address.",
                                    ip=ip, shared=shared[ip]),
-                          "Enter an address that only this gateway has.", where)
-        elif ip in taken:
-            yield Finding("duplicate", Sentence("%(ip)s is in use: %(taken)s.", ip=ip, taken=taken[ip]),
-                          "Enter another address.", where)
-        elif elsewhere := [place for place in places[ip] if place != (node, entry.port)]:
+                          Sentence("Enter an address that only this gateway has."), where)
+        elif elsewhere := [taken[ip]] if ip in taken else [one for one in places[ip] if one != (node, entry.port)]:
             other, there = elsewhere[0]
             yield Finding("duplicate",
                           Sentence("%(ip)s is in use: %(names)s has it on %(there)s.",
-                                   ip=ip, names=names.get(other, "the gateway"), there=there),
-                          "Enter another address.", where)
+                                   ip=ip, names=names.get(other, _UNKNOWN), there=there),
+                          Sentence("Enter another address."), where)
         elif len(places[ip]) > 1:
-            yield Finding("duplicate", Sentence("%(ip)s is entered twice.", ip=ip), "Remove one of the two.", where)
+            yield Finding("duplicate", Sentence("%(ip)s is entered twice.", ip=ip), Sentence("Remove one of the two."),
+                          where)
 
 
 def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
@@ -154,8 +165,8 @@ def _check_subnets(settings: Settings, known: Known) -> Iterator[Finding]:
                 if beside and address.network not in [other.network for other in beside]:
                     yield Finding("apart",
                                   Sentence("%(address)s and the other gateway's %(beside)s on %(port)s are in "
-                                           "different networks.", address=address, beside=beside[0], port=entry.port),
-                                  "Correct one of the two, or tick that they need not be in the same one.",
+                                           "different subnets.", address=address, beside=beside[0], port=entry.port),
+                                  Sentence("Correct one of the two addresses, or allow different subnets."),
                                   _field(entry.port, node), blocking=len(entry.addresses) == len(names))
 
 
@@ -167,8 +178,8 @@ def _addresses_of(entry: NetworkInterface, node: str, known: Known) -> list[Inte
 
 def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
     """Refuse one network on two ports of a gateway: packets would take the wrong port."""
-    shared = [(vip.port, vip.address, "a virtual IP's") for vip in settings.virtual_ips]
-    shared += [(network.port, network.address, "a subscriber network") for network in settings.networks]
+    shared = [(vip.port, vip.address, Sentence("a virtual IP")) for vip in settings.virtual_ips]
+    shared += [(network.port, network.address, Sentence("a guest network")) for network in settings.networks]
     nodes = {node for entry in settings.interfaces for node in entry.addresses}
     beside = {node: NetworkIndex([*shared, *_networks_of(node, settings, known)]) for node in nodes}
     for entry, node, address, where in _entries(settings):
@@ -177,10 +188,10 @@ def _check_overlaps(settings: Settings, known: Known) -> Iterator[Finding]:
         for port, other, whose in beside[node].overlapping(entry.port, address):
             if other.ip != address.ip:
                 yield Finding("subnet_overlap",
-                              Sentence("%(address)s on %(port)s lies in the network %(network)s, %(whose)s, on "
-                                       "%(other_port)s: packets would take the wrong port.", address=address,
+                              Sentence("%(address)s on %(port)s is in the subnet %(network)s on %(other_port)s "
+                                       "(%(whose)s). Packets would use the wrong interface.", address=address,
                                        port=entry.port, network=other.network, whose=whose, other_port=port),
-                              "Use networks that do not overlap.", where)
+                              Sentence("Use networks that do not overlap."), where)
                 break
 
 
@@ -188,10 +199,10 @@ def _networks_of(node: str, settings: Settings, known: Known) -> Iterator[tuple[
     """Yield the networks of one gateway's links and own addresses, each with its port and what it is."""
     for link in settings.links:
         if node in link.ends:
-            yield link.ends[node].port, link.ends[node].address, "that of a link"
+            yield link.ends[node].port, link.ends[node].address, LINK_NAMES[link.kind]
     for entry in settings.interfaces:
         for other in entry.addresses.get(node, ()):
-            yield entry.port, other, "its own"
+            yield entry.port, other, Sentence("a gateway's own address")
     for name, port in known.get(node, {}).items():
         for other in own_addresses(port):
-            yield name, other, "its own"
+            yield name, other, Sentence("a gateway's own address")

@@ -55,7 +55,7 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
     try:
         theirs = call("peer_ports")["ports"]
     except ClusterError as error:
-        return [("warn", f"{error.message} {error.remedy}")]
+        return [("warn", f"{_(error.message)} {_(error.remedy)}")]
     names = [row.form.port.data for row in form.interfaces]
     fetched = edit.fetched(held["settings"], held["node_id"], form.peer_id, names, theirs)
     filled, notes = [], []
@@ -67,10 +67,10 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
             field.render_kw = {"class": "hsmx-fetched"}
             filled.append(port)
         elif found and found.split() != field.data.replace(",", " ").split():
-            notes.append(("warn", _("%(port)s: what stands here was kept. The other gateway has %(addresses)s.",
+            notes.append(("warn", _("%(port)s: your input was kept. The other gateway has %(addresses)s.",
                                     port=port, addresses=", ".join(found.split()))))
         elif found:
-            notes.append(("ok", _("%(port)s: the other gateway has what stands here.", port=port)))
+            notes.append(("ok", _("%(port)s: the other gateway has these addresses.", port=port)))
     if filled:
         notes.insert(0, ("ok", _("Filled in: %(ports)s. Nothing is saved yet.", ports=", ".join(filled))))
     notes += [("warn", text) for text in fetched.unmatched]

@@ -297,7 +297,8 @@ class PeerRPC:
         node_id = cluster.node_id
         peer = settings.peer_of(node_id)
         if peer is None:
-            raise RequestRefused("There is no other gateway in the cluster.", "Let it join with a pairing code.")
+            raise RequestRefused(Sentence("There is no other gateway in the cluster."),
+                                 Sentence("Join the second gateway with a pairing code."))
         facts = cluster.store.peer()
         http_port = facts.http_port if facts and facts.node_id == peer.node_id else cluster.config.http_port
         seen = cluster.heartbeat.snapshot()
@@ -336,7 +337,8 @@ class PeerRPC:
             self._note(target.node_id, data)
             return result_from_dict(data)
         except (ValueError, AttributeError):
-            raise PeerUnavailable("The other gateway's answer cannot be read.", "Are both up to date?") from None
+            raise PeerUnavailable(Sentence("The other gateway's answer cannot be read."),
+                                  Sentence("Check that both gateways run the same version.")) from None
 
     def announce(self, action: str) -> None:
         """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
@@ -357,10 +359,12 @@ class PeerRPC:
             except SealRefused as refused:
                 self._count(refused.refusal)
                 raise PeerUnavailable(
-                    Sentence("What answered is not the other gateway (%(refusal)s).", refusal=refused.refusal.value),
-                    "Is another machine at its address?",
+                    Sentence("The answer did not come from the other gateway (%(refusal)s).",
+                             refusal=refused.refusal.value),
+                    Sentence("Check whether another machine has its address."),
                 ) from None
-        raise PeerUnavailable("The other gateway's agent keeps starting anew.", "See its log.")
+        raise PeerUnavailable(Sentence("The other gateway's agent keeps restarting."),
+                              Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"))
 
     # -- answering --------------------------------------------------------------------------------------------
 
@@ -386,7 +390,7 @@ class PeerRPC:
             if refused.refusal is SealProblem.REPLAY and (answer := self._lost_answer(data, address)):
                 return answer
             self._count(refused.refusal)
-            raise RequestRefused("The message is not accepted.") from None
+            raise RequestRefused(Sentence("The message is not accepted.")) from None
         if request.stale:
             return receiver.seal_challenge(request)
         result = self._envelope(self._carry_out(request, address))
@@ -408,17 +412,19 @@ class PeerRPC:
             if not isinstance(arguments, dict):
                 raise TypeError("arguments")
         except (ValueError, KeyError, TypeError):
-            return _refused(RequestRefused("The other gateway does not understand the request.", "Update it."))
+            return _refused(RequestRefused(Sentence("The other gateway does not understand the request."),
+                                           Sentence("Upgrade the other gateway.")))
         try:
             if not self._is_member(request.sender):
                 if not strangers:
                     self._count(SealProblem.STRANGER)
-                    raise RequestRefused("The gateway that asks is not in this cluster.", "Join it anew.")
+                    raise RequestRefused(Sentence("The requesting gateway is not in this cluster."),
+                                         Sentence("Join the cluster again."))
             elif not strangers and not self._cluster.is_peer_address(address):
                 self._count(SealProblem.STRANGER)
                 raise RequestRefused(
-                    "The request came from an address that is not the other gateway's.",
-                    "Ask from one of its link addresses.",
+                    Sentence("The request came from an address that is not the other gateway's."),
+                    Sentence("Ask from one of its link addresses."),
                 )
             else:
                 self._note(request.sender, data)
@@ -428,7 +434,9 @@ class PeerRPC:
             return _refused(error)
         except Exception:
             log.exception("Request %s of the other gateway failed", verb)
-            return _refused(RequestRefused("The other gateway failed to carry out the request.", "See its log."))
+            return _refused(RequestRefused(Sentence("The other gateway failed to carry out the request."),
+                                           Sentence("Check the log on the other gateway: journalctl -u "
+                                                    "hsmx-cluster-agent")))
 
     def _on_expect(self, _sender: str, arguments: Json) -> Json:
         self._cluster.store.attribution.expect(str(arguments.get("action")))

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv4Interface, IPv6Address, IPv6Interface, ip_interface
 from typing import Any
 
+from ..errors import Finding
+from ..sentence import Sentence
 from .values import Interface
 
 #: A network port as the verb ``ports`` describes it.
@@ -14,8 +16,11 @@ Port = Mapping[str, Any]
 
 #: Port names that Linux accepts and that are safe to display and pass on.
 PORT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}")
-ADDRESS_REMEDY = "Enter the address of a host with its prefix length, for example 192.0.2.10/24."
-NO_MEMBER = "Leave it out, or name a gateway of the cluster."
+ADDRESS_REMEDY = Sentence("Enter the address of a host with its prefix length, for example 192.0.2.10/24.")
+NO_MEMBER = Sentence("Remove it, or name a gateway of the cluster.")
+LINK_NAMES = {
+    "sync": Sentence("sync link"), "backup": Sentence("backup link"), "service": Sentence("guest network link"),
+}  # fmt: skip
 _THIS_NETWORK = IPv4Interface("0.0.0.0/8").network
 
 
@@ -26,28 +31,34 @@ def address_fault(interface: Interface) -> str:
     """
     address, network = interface.ip, interface.network
     if address.is_unspecified:
-        return "is the unspecified address"
+        return Sentence("is the unspecified address")
     if address.is_loopback:
-        return "is a loopback address"
+        return Sentence("is a loopback address")
     if address.is_multicast:
-        return "is a multicast address"
+        return Sentence("is a multicast address")
     if isinstance(address, IPv6Address):
         if isinstance(interface, IPv6Interface) and interface.scope_id is not None:
-            return "names a port"
+            return Sentence("names an interface")
         if address.ipv4_mapped is not None:
-            return "is an IPv4 address written as IPv6"
+            return Sentence("is an IPv4 address written as IPv6")
         if address.is_link_local:
-            return "is a link-local address, which means nothing without its port"
+            return Sentence("is a link-local address")
     elif address.is_reserved or address in _THIS_NETWORK:
-        return "is a reserved address"
+        return Sentence("is a reserved address")
     if network.prefixlen == 0:
-        return "has no prefix length that could be a network's"
+        return Sentence("has the prefix length 0")
     if network.max_prefixlen - network.prefixlen > 1:
         if address == network.network_address:
-            return "is the address of its network, not of a host"
+            return Sentence("is the address of its network, not of a host")
         if isinstance(interface, IPv4Interface) and address == network.broadcast_address:
-            return "is the broadcast address of its network"
+            return Sentence("is the broadcast address of its network")
     return ""
+
+
+def bad_address(address: object, fault: str, field: str) -> Finding:
+    """Return the finding for a result of :func:`address_fault`."""
+    return Finding("address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault),
+                   ADDRESS_REMEDY, field)
 
 
 def overlap(first: Interface, other: Interface) -> bool:

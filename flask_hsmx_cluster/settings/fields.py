@@ -26,7 +26,7 @@ def hosts(written: parsing.ParsedAddress) -> list[Interface]:
     found = written.addresses()
     for host in found:
         if fault := address_fault(host):
-            raise ValueError(f"{host.ip} {fault}.")
+            raise ValueError(_("The address %(address)s %(fault)s.", address=host.ip, fault=fault))
     return found
 
 
@@ -50,7 +50,7 @@ def reference(text: str) -> Address:
     """Read an address without prefix length."""
     written = _parse_on_port("", text)
     if written.prefix is not None:
-        raise ValueError(_("Write the address alone here: %(address)s.", address=written.first))
+        raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=written.first))
     return hosts(written)[0].ip
 
 
@@ -97,7 +97,7 @@ def references(text: str) -> list[str]:
 def end(text: str) -> dict[str, Any]:
     """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end."""
     if not text.partition("@")[2].strip():
-        raise ValueError(_("Write ADDRESS/PREFIX@PORT, for example 192.168.254.1/30@sync0."))
+        raise ValueError(_("Write ADDRESS/PREFIX@INTERFACE, for example 192.168.254.1/30@sync0."))
     written = parsing.single(text)
     return {"port": written.port, "address": str(with_prefix(written))}
 
@@ -107,7 +107,8 @@ def virtual_ip(text: str) -> dict[str, Any]:
     where, *options = text.split(",")
     ticks = {parsing.tidy(option).lower() for option in options}
     if unknown := ticks - {"off-subnet", "virtual-mac"}:
-        raise ValueError(_("There is no option %(name)s; there are off-subnet and virtual-mac.", name=min(unknown)))
+        raise ValueError(_("There is no option %(name)s. The options are off-subnet and virtual-mac.",
+                           name=min(unknown)))
     return {**end(where), "off_subnet": "off-subnet" in ticks, "virtual_mac": "virtual-mac" in ticks}
 
 
@@ -127,7 +128,7 @@ def peer(text: str) -> str:
     if not port and not text.endswith(":"):
         return f"[{address}]" if address.version == 6 else str(address)
     if not (port.isascii() and port.isdigit() and 1 <= int(port[:6]) <= 65535):
-        raise ValueError(_("The port after the colon is a number from 1 to 65535."))
+        raise ValueError(_("The TCP port after the colon must be a number from 1 to 65535."))
     return f"[{address}]:{int(port)}" if address.version == 6 else f"{address}:{int(port)}"
 
 
@@ -135,7 +136,7 @@ def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
     """Read one address. Refuse an ``@port`` other than the given one, because it would be ignored."""
     written = parsing.single(text)
     if parsing.port_of(written, port) and not port:
-        raise ValueError(_("No port is written here. Leave out @%(port)s.", port=written.port))
+        raise ValueError(_("This field takes no interface. Remove @%(port)s.", port=written.port))
     return written
 
 
@@ -162,7 +163,7 @@ class NamedEntries:
     def named(self, settings: Json, name: str) -> Json:
         """Return an entry, or raise :class:`RequestRefused`."""
         if (row := self.by_name(settings).get(name)) is None:
-            raise RequestRefused(self.missing(name[:40]), _("Look at the list again."))
+            raise RequestRefused(self.missing(name[:40]), _("Reload the list."))
         return row
 
     def path(self, settings: Json, name: str) -> str:
@@ -183,7 +184,7 @@ class NamedEntries:
                 "duplicate", self.taken(name), _("Choose another name."), f"{self.key}.{len(rows)}.name")])
         elif len(rows) >= self.limit:
             raise ChecksFailed([Finding(
-                "count", _("There can be %(n)s at most.", n=self.limit), _("Remove one first."))])
+                "count", _("At most %(n)s entries are allowed.", n=self.limit), _("Remove one first."))])
         return {**settings, self.key: list({**rows, name: row}.values())}
 
     def removed(self, settings: Json, name: str) -> Json:

@@ -175,7 +175,7 @@ def from_dict(data: Mapping[str, Any]) -> Settings:
     except ValueError as error:
         raise ChecksFailed([Finding(
             "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.200}"),
-            "Send them in the form in which they are shown.",
+            Sentence("Send them in the format that `flask cluster settings --json` shows."),
         )]) from None  # fmt: skip
 
 

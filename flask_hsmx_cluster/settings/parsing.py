@@ -89,7 +89,7 @@ def take(text: str) -> tuple[ParsedAddress, str]:
     name = ""
     if found := _PORT.match(text, at):
         if not (name := found[1]):
-            raise ValueError(_("Write the port's name after the @."))
+            raise ValueError(_("Write the interface's name after the @."))
         prefix, at = _prefix(text, found.end(), first, prefix)
     if text[at : at + 1] not in " ,;#":
         raise ValueError(_("“%(what)s” after the address is not understood. A range is written 10.0.0.7-10.0.0.9.",
@@ -142,7 +142,7 @@ def port_of(written: ParsedAddress, beside: str, known: Collection[str] = ()) ->
     """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
     own, other = port(written.port, known), port(beside, known)
     if own and other and own.lower() != other.lower():
-        raise ValueError(_("Two ports are named, %(one)s and %(other)s. Leave one out.", one=own, other=other[:40]))
+        raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=own, other=other[:40]))
     return other or own
 
 
@@ -158,7 +158,7 @@ def _no_address(text: str) -> ValueError:
     if re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,4})+", text):
         why = _("An IPv4 address is four numbers from 0 to 255.")
         if re.search(r"\b0[0-9]", text):
-            why = _("Leave out the zeros in front: some programs read 010 as 8, others as 10.")
+            why = _("Remove the leading zeros: some programs read 010 as 8, others as 10.")
     elif text[:1].isdigit() and not text.isascii():
         odd = next(sign for sign in text if not sign.isascii())
         why = _("Type it again without the character U+%(code)04X.", code=ord(odd))
@@ -185,7 +185,7 @@ def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[i
     while found := _PREFIX.match(text, at):
         length = _length("".join(found.groups("")), address)
         if before not in (None, length):
-            raise ValueError(_("Two prefix lengths are named, /%(one)s and /%(other)s. Leave one out.",
+            raise ValueError(_("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.",
                                one=before, other=length))
         before, at = length, found.end()
     return before, at
@@ -204,7 +204,7 @@ def _length(text: str, address: Address) -> int:
     except ValueError:
         bits = ""
     if not bits or "01" in bits:
-        raise ValueError(_("%(mask)s is no netmask. Write one like 255.255.255.0, or a prefix length like /24.",
+        raise ValueError(_("%(mask)s is not a netmask. Write one like 255.255.255.0, or a prefix length like /24.",
                            mask=text[:40]))
     return bits.count("1")
 
@@ -230,7 +230,7 @@ def parse_time(text: str, unit: str) -> int:
         raise ValueError(_("This may be thousands or a fraction. Write it without point or comma."))
     value = sum(Fraction(number.replace(",", ".")) * _MS[name] for number, name in parts) / Fraction(_MS[unit])
     if value.denominator != 1:
-        raise ValueError(_("This is set in whole %(unit)s: take %(low)s or %(high)s.",
+        raise ValueError(_("This is set in whole %(unit)s: enter %(low)s or %(high)s.",
                            unit=unit, low=int(value), high=int(value) + 1))
     return int(value)
 

@@ -25,6 +25,7 @@ from typing import Annotated, Any
 
 from ..errors import ClusterError
 from ..heartbeat.topology import Key
+from ..sentence import Sentence
 from .model import Settings
 from .model import from_dict as settings_from_dict
 from .model import to_dict as settings_to_dict
@@ -91,7 +92,7 @@ class Revision:
         for key in keys:
             if key.key_id == self.key_id and hmac.compare_digest(self.signature, _signature(key, self.digest)):
                 return
-        raise RevisionRefused("signature", "The settings are not signed with this cluster's key.")
+        raise RevisionRefused("signature", Sentence("The settings are not signed with this cluster's key."))
 
     def to_dict(self) -> Json:
         """Return the form that travels in sealed messages."""
@@ -104,7 +105,7 @@ class Revision:
         try:
             return read(cls, data)
         except ValueError:
-            raise RevisionRefused("malformed", "The settings revision cannot be read.") from None
+            raise RevisionRefused("malformed", Sentence("The settings revision cannot be read.")) from None
 
 
 @dataclass(frozen=True)
@@ -164,9 +165,9 @@ class Offer:
             applied = known if known is not None and same else Revision.from_dict(data["applied"])
             conflict = Revision.from_dict(data["conflict"]) if data["conflict"] is not None else None
         except (KeyError, TypeError, ValueError):
-            raise RevisionRefused("malformed", "The other gateway's revisions cannot be read.") from None
+            raise RevisionRefused("malformed", Sentence("The other gateway's revisions cannot be read.")) from None
         if len(lineage) > MAX_LINEAGE or "" in lineage:
-            raise RevisionRefused("malformed", "The other gateway's revisions have forebears that cannot be.")
+            raise RevisionRefused("malformed", Sentence("The other gateway's revision history is invalid."))
         applied.verify(keys)
         if conflict:
             conflict.verify(keys)
@@ -231,16 +232,19 @@ def prepare(heads: Heads, revision: Revision) -> Heads:
         return heads
     if heads.prepared is not None and heads.prepared.author != revision.author:
         raise RevisionRefused(
-            "busy", "The settings are being changed on the other gateway at this moment.", "Look again and repeat."
+            "busy", Sentence("The settings are being changed on the other gateway right now."),
+            Sentence("Reload the settings, and repeat the change.")
         )
     parents = {revision.parent, revision.merged}
     if heads.applied.digest not in parents:
         raise RevisionRefused(
-            "diverged", "The settings were changed on the other gateway meanwhile.", "Look at them and repeat."
+            "diverged", Sentence("The settings were changed on the other gateway meanwhile."),
+            Sentence("Reload the settings, and repeat the change.")
         )
     if heads.conflict is not None and heads.conflict.digest not in parents:
         raise RevisionRefused(
-            "conflict", "Two different settings exist since both gateways were edited.", "Choose one of them first."
+            "conflict", Sentence("Both gateways were edited, and their settings conflict."),
+            Sentence("First choose which settings to keep.")
         )
     return replace(heads, prepared=revision)
 
@@ -254,7 +258,7 @@ def apply(heads: Heads, digest: str) -> Heads:
         return heads
     revision = heads.prepared
     if revision is None or revision.digest != digest:
-        raise RevisionRefused("unknown", "The other gateway has not prepared this settings revision.")
+        raise RevisionRefused("unknown", Sentence("The other gateway has not prepared this settings revision."))
     parents = [parent for parent in (revision.parent, revision.merged) if parent]
     lineage = (*parents, *(older for older in heads.lineage if older not in parents))
     there = _one_of(heads.peer_digest, heads.applied, heads.there)
@@ -330,7 +334,7 @@ def chosen(heads: Heads, keep: str, node_id: str) -> Settings:
     :raises RevisionRefused: there is no conflict (``conflict``).
     """
     if heads.conflict is None:
-        raise RevisionRefused("conflict", "There is nothing to choose: both gateways have the same settings.")
+        raise RevisionRefused("conflict", Sentence("There is nothing to choose: both gateways have the same settings."))
     return (heads.conflict if conflict_is_mine(heads, node_id) == (keep == "mine") else heads.applied).settings
 
 

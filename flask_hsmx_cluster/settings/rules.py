@@ -16,7 +16,7 @@ from ..notify import rules as notify_rules
 from ..pppoe import config as pppoe_config
 from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
-from .addressing import ADDRESS_REMEDY, NO_MEMBER, PORT_NAME, Port, address_fault, overlap, own_addresses
+from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, Port, address_fault, bad_address, overlap, own_addresses
 from .model import (
     ANNOUNCE_REFRESH_S,
     BOOT_HOLD_S,
@@ -33,18 +33,17 @@ from .model import (
 )
 from .values import Address
 
-NETWORK_SETTINGS = "Configure it in Network settings on that gateway first."
+NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
 _BOUNDS = {
-    "heartbeat_ms": (HEARTBEAT_MS, "The heartbeat interval", "ms"),
-    "ping_pongs": (PING_PONGS, "The number of ping pongs", ""),
-    "lease_s": (LEASE_S, "The lease", "s"),
-    "boot_hold_s": (BOOT_HOLD_S, "The boot hold", "s"),
-    "announce_refresh_s": (ANNOUNCE_REFRESH_S, "The announcement refresh", "s"),
-    "stale_wait_s": (STALE_WAIT_S, "The wait of a gateway with older data", "s"),
-    "preferred_delay_min": (PREFERRED_DELAY_MIN, "The delay of the preferred gateway", "min"),
+    "heartbeat_ms": (HEARTBEAT_MS, Sentence("The heartbeat interval"), " ms"),
+    "ping_pongs": (PING_PONGS, Sentence("The number of failed probes"), ""),
+    "lease_s": (LEASE_S, Sentence("The address lease"), " s"),
+    "boot_hold_s": (BOOT_HOLD_S, Sentence("The start-up delay"), " s"),
+    "announce_refresh_s": (ANNOUNCE_REFRESH_S, Sentence("The announcement interval"), " s"),
+    "stale_wait_s": (STALE_WAIT_S, Sentence("The extra wait with outdated data"), " s"),
+    "preferred_delay_min": (PREFERRED_DELAY_MIN, Sentence("The delay of the preferred gateway"), " min"),
 }
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
-_LINK_NAMES = {"sync": "synchronisation", "backup": "backup", "service": "service"}
 
 
 def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None = None) -> list[Finding]:
@@ -79,22 +78,26 @@ def detection_ms(settings: Settings) -> float:
 
 def _check_nodes(settings: Settings) -> Iterator[Finding]:
     if not 1 <= len(settings.nodes) <= 2:
-        yield Finding("node_count", "A cluster has one or two gateways.", "Leave out those that are none.", "nodes")
+        yield Finding("node_count", Sentence("A cluster has one or two gateways."),
+                      Sentence("Remove the extra entries."), "nodes")
     for at, node in enumerate(settings.nodes):
         if not _NODE_ID.fullmatch(node.node_id):
-            yield Finding("node_id", "A gateway's id is malformed.", "Leave it as it was.", f"nodes.{at}.node_id")
+            yield Finding("node_id", Sentence("A gateway's id is malformed."), Sentence("Do not change it."),
+                          f"nodes.{at}.node_id")
         if not node.name.strip() or len(node.name) > 64:
             yield Finding(
-                "node_name", "A gateway's name has 1 to 64 characters.", "Give it a name.", f"nodes.{at}.name"
+                "node_name", Sentence("A gateway's name must have 1 to 64 characters."), Sentence("Give it a name."),
+                f"nodes.{at}.name"
             )
     for first, other in combinations(settings.nodes, 2):
         if first.node_id == other.node_id:
-            yield Finding("node_id", "Both gateways have the same id.", "Is one a clone of the other?", "nodes")
+            yield Finding("node_id", Sentence("Both gateways have the same id."),
+                          Sentence("Check whether one gateway's disk is a copy of the other gateway's."), "nodes")
         if first.name.strip().lower() == other.name.strip().lower():
             yield Finding(
                 "node_name",
                 Sentence("Both gateways are called %(name)s.", name=first.name),
-                "Set HSMX_CLUSTER_NODE_NAME, or another host name, on one of them.",
+                Sentence("Set HSMX_CLUSTER_NODE_NAME, or another host name, on one of them."),
                 "nodes.1.name",
             )
 
@@ -103,16 +106,16 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
     if not settings.virtual_ips:
         yield Finding(
             "virtual_ip_missing",
-            "There is no virtual IP.",
-            "Enter the address that clients shall use.",
+            Sentence("There is no virtual IP."),
+            Sentence("Enter the address that guests use."),
             "virtual_ips.0.address",
         )
     if len(settings.virtual_ips) > MAX_VIRTUAL_IPS:
         text = Sentence("There are more than %(limit)s virtual IPs.", limit=MAX_VIRTUAL_IPS)
-        yield Finding("virtual_ip_count", text, "Enter further ones as IP aliases.", "virtual_ips")
+        yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
         if fault := address_fault(vip.address):
-            yield Finding("address", f"{vip.address} {fault}.", ADDRESS_REMEDY, f"virtual_ips.{at}.address")
+            yield bad_address(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
             yield _no_port(f"virtual_ips.{at}.port")
         for earlier in settings.virtual_ips[:at]:
@@ -120,19 +123,21 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
                 yield Finding(
                     "duplicate",
                     Sentence("%(ip)s is entered twice.", ip=vip.address.ip),
-                    "Remove one of the two virtual IPs.",
+                    Sentence("Remove one of the two virtual IPs."),
                     f"virtual_ips.{at}.address",
                 )
         for link in settings.links:
             if link.kind != "service" and any(end.port == vip.port for end in link.ends.values()):
                 yield Finding("virtual_ip_on_cable",
-                              Sentence("The virtual IP %(ip)s is on %(port)s, the %(link_names)s port: no client is "
-                                       "there.", ip=vip.address.ip, port=vip.port, link_names=_LINK_NAMES[link.kind]),
-                              "Choose the port of a network with clients.", f"virtual_ips.{at}.port", blocking=False)
+                              Sentence("The virtual IP %(ip)s is on %(port)s, the interface of the %(link)s. No "
+                                       "guests are there.", ip=vip.address.ip, port=vip.port,
+                                       link=LINK_NAMES[link.kind]),
+                              Sentence("Choose the interface of a guest network."), f"virtual_ips.{at}.port",
+                              blocking=False)
 
 
 def _no_port(field: str) -> Finding:
-    return Finding("port_missing", "No network port is chosen.", "Choose one.", field)
+    return Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), field)
 
 
 def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -144,15 +149,17 @@ def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str,
             if port is None:
                 yield Finding(
                     "port_missing",
-                    Sentence("%(name)s has no network port %(port)s.", name=node.name, port=vip.port),
-                    "Port names must be the same on both gateways. Choose another port, or rename it there.",
+                    Sentence("%(name)s has no interface %(port)s.", name=node.name, port=vip.port),
+                    Sentence("Interface names must be the same on both gateways. Choose another interface, or rename "
+                             "it on that gateway."),
                     f"virtual_ips.{at}.port",
                 )
             elif not vip.off_subnet and not any(vip.address.ip in own.network for own in own_addresses(port)):
                 yield Finding("off_subnet",
-                              Sentence("%(ip)s is in none of %(name)s's own networks on %(port)s.",
+                              Sentence("%(ip)s is not in a subnet that %(name)s has on %(port)s.",
                                        ip=vip.address.ip, name=node.name, port=vip.port),
-                              "Choose another address or port, or tick that it need not be in the port's own network.",
+                              Sentence("Choose another address or interface, or allow an address outside the "
+                                       "interface's subnet."),
                               f"virtual_ips.{at}.address")
 
 
@@ -161,25 +168,25 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
     if "sync" not in kinds:
         yield Finding(
             "sync_missing",
-            "There is no synchronisation link.",
-            "Choose the port of the cable between the two gateways.",
+            Sentence("There is no sync link."),
+            Sentence("Choose the interface of the cable between the two gateways."),
             "links.sync",
         )
     for kind in sorted({kind for kind in kinds if kinds.count(kind) > 1}):
-        yield Finding("duplicate", Sentence("There are two %(link_names)s links.", link_names=_LINK_NAMES[kind]),
-                      "Remove one.", f"links.{kind}")
+        yield Finding("duplicate", Sentence("The %(link)s is entered twice.", link=LINK_NAMES[kind]),
+                      Sentence("Remove one."), f"links.{kind}")
     members = {node.node_id: node.name for node in settings.nodes}
     for link in settings.links:
         for node_id in link.ends:
             if node_id not in members:
                 where = f"links.{link.kind}.{node_id}"
-                yield Finding("link_end", "A link ends on an unknown gateway.", NO_MEMBER, where)
+                yield Finding("link_end", Sentence("A link ends on an unknown gateway."), NO_MEMBER, where)
         for node_id, name in members.items():
             if node_id not in link.ends:
                 yield Finding("link_end_missing",
-                              Sentence("The %(link_names)s link has no port and address on %(name)s.",
-                                       link_names=_LINK_NAMES[link.kind], name=name),
-                              "Enter them, or remove the link.", f"links.{link.kind}.{node_id}.port")
+                              Sentence("The %(link)s has no interface and address on %(name)s.",
+                                       link=LINK_NAMES[link.kind], name=name),
+                              Sentence("Enter them, or remove the link."), f"links.{link.kind}.{node_id}.port")
         for node_id, end in link.ends.items():
             yield from _check_end(link, node_id, end)
         yield from _check_ends_together(link)
@@ -190,31 +197,32 @@ def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     if not PORT_NAME.fullmatch(end.port):
         yield _no_port(f"{where}.port")
     if fault := address_fault(end.address):
-        yield Finding("address", f"{end.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
+        yield bad_address(end.address, fault, f"{where}.address")
 
 
 def _check_ends_together(link: Link) -> Iterator[Finding]:
     if len(link.ends) != 2:
         return
     (_, first), (node_id, other) = link.ends.items()
-    name, field = _LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
+    name, field = LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
     if first.address.version != other.address.version:
         yield Finding("link_family",
-                      Sentence("The %(name)s link has an IPv4 address on one gateway and an IPv6 address on the other.",
-                               name=name),
-                      "Use one of the two on both.", field)
+                      Sentence("The %(link)s has an IPv4 address on one gateway and an IPv6 address on the other "
+                               "gateway.",
+                               link=name),
+                      Sentence("Use the same IP version on both gateways."), field)
     elif first.address.ip == other.address.ip:
         yield Finding(
             "duplicate",
-            Sentence("Both gateways have %(ip)s on the %(name)s link.", ip=first.address.ip, name=name),
-            "Give one of them another address. " + NETWORK_SETTINGS,
+            Sentence("Both gateways have %(ip)s on the %(link)s.", ip=first.address.ip, link=name),
+            Sentence("Give one gateway another address in its Network settings, then enter it here."),
             field,
         )
     elif first.address.ip not in other.address.network or other.address.ip not in first.address.network:
         yield Finding("link_routed",
-                      Sentence("The ends of the %(name)s link, %(address)s and %(other)s, are in different networks.",
-                               name=name, address=first.address, other=other.address),
-                      "This works only if routers carry packets between them. On a cable, use one network for both.",
+                      Sentence("The ends of the %(link)s, %(address)s and %(other)s, are in different subnets.",
+                               link=name, address=first.address, other=other.address),
+                      Sentence("This works only through a router. On a direct cable, use one subnet for both ends."),
                       field, blocking=False)
 
 
@@ -223,7 +231,7 @@ def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]
     for link in settings.links:
         for node_id, end in link.ends.items():
             if node_id in known and PORT_NAME.fullmatch(end.port):
-                where, name = f"links.{link.kind}.{node_id}", names.get(node_id, "The gateway")
+                where, name = f"links.{link.kind}.{node_id}", names.get(node_id, Sentence("The gateway"))
                 yield from _check_end_port(known[node_id], name, end, where)
 
 
@@ -237,19 +245,20 @@ def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list
     if not PORT_NAME.fullmatch(end.port):
         return [_no_port(f"{where}.port")]
     if fault := address_fault(end.address):
-        return [Finding("address", f"{end.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")]
+        return [bad_address(end.address, fault, f"{where}.address")]
     return list(_check_end_port({str(port["name"]): port for port in ports}, name, end, where))
 
 
 def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
-        yield Finding("port_missing", Sentence("%(name)s has no network port %(port)s.", name=name, port=end.port),
-                      "Choose another port.", f"{where}.port")
+        yield Finding("port_missing", Sentence("%(name)s has no interface %(port)s.", name=name, port=end.port),
+                      Sentence("Choose another interface."), f"{where}.port")
     elif all(end.address.ip != own.ip for own in own_addresses(port)):
         yield Finding(
             "address_missing",
-            Sentence("%(name)s has not the address %(ip)s on %(port)s.", name=name, ip=end.address.ip, port=end.port),
+            Sentence("%(name)s does not have the address %(ip)s on %(port)s.", name=name, ip=end.address.ip,
+                     port=end.port),
             NETWORK_SETTINGS,
             f"{where}.address",
         )
@@ -259,21 +268,22 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
     for link, other in combinations(settings.links, 2):
         for node_id in link.ends.keys() & other.ends.keys():
             first, second = link.ends[node_id], other.ends[node_id]
-            names = Sentence("The %(link_names)s link and the %(other_link_names)s link",
-                             link_names=_LINK_NAMES[link.kind], other_link_names=_LINK_NAMES[other.kind])
+            names = {"link": LINK_NAMES[link.kind], "other": LINK_NAMES[other.kind]}
             where = f"links.{other.kind}.{node_id}"
             if first.port == second.port:
                 yield Finding(
                     "same_port",
-                    Sentence("%(names)s are both on %(port)s: one cable would cut both.", names=names, port=first.port),
-                    "Choose another port.",
+                    Sentence("The %(link)s and the %(other)s are both on %(port)s. One cable fault would cut both.",
+                             port=first.port, **names),
+                    Sentence("Choose another interface."),
                     f"{where}.port",
                 )
             if overlap(first.address, second.address):
                 yield Finding("same_subnet",
-                              Sentence("%(names)s are both in %(network)s: packets of both would take one port.",
-                                       names=names, network=first.address.network),
-                              "Use networks that do not overlap.", f"{where}.address")
+                              Sentence("The %(link)s and the %(other)s are both in %(network)s. Their packets would "
+                                       "use the same interface.",
+                                       network=first.address.network, **names),
+                              Sentence("Use networks that do not overlap."), f"{where}.address")
 
 
 def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
@@ -287,18 +297,18 @@ def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Po
         if vip.address.ip in own:
             yield Finding(
                 "virtual_ip_is_own",
-                Sentence("%(ip)s is one gateway's own address.", ip=vip.address.ip),
-                "Choose an address that no machine has.",
+                Sentence("%(ip)s is a gateway's own address and cannot also be a virtual IP.", ip=vip.address.ip),
+                Sentence("Choose an unused address."),
                 f"virtual_ips.{at}.address",
             )
         for link in settings.links if PORT_NAME.fullmatch(vip.port) else ():
             for end in link.ends.values():
                 if end.port != vip.port and overlap(end.address, vip.address) and vip.address.ip not in own:
                     yield Finding("subnet_overlap",
-                                  Sentence("%(address)s on %(port)s lies in the network of the %(link_names)s link on "
-                                           "%(end)s: packets would take the wrong port.", address=vip.address,
-                                           port=vip.port, link_names=_LINK_NAMES[link.kind], end=end.port),
-                                  "Use networks that do not overlap.", f"virtual_ips.{at}.address")
+                                  Sentence("%(address)s on %(port)s is in the subnet of the %(link)s on %(end)s. "
+                                           "Packets would use the wrong interface.", address=vip.address,
+                                           port=vip.port, link=LINK_NAMES[link.kind], end=end.port),
+                                  Sentence("Use networks that do not overlap."), f"virtual_ips.{at}.address")
                     break
 
 
@@ -309,44 +319,49 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         if value is not None and not lowest <= value <= highest:
             yield Finding(
                 "bounds",
-                f"{name} must be between {lowest} and {highest} {unit}".rstrip() + ".",
-                "Enter a number in these bounds.",
+                Sentence("%(name)s must be between %(low)s and %(high)s.", name=name, low=lowest,
+                         high=f"{highest}{unit}"),
+                Sentence("Enter a number in this range."),
                 f"advanced.{key}",
             )
     if advanced.preferred and advanced.preferred not in {node.node_id for node in settings.nodes}:
         yield Finding(
-            "preferred_unknown", "The preferred gateway is none of the cluster's.", "Choose one of the two, or none.",
+            "preferred_unknown", Sentence("The preferred gateway is not in the cluster."),
+            Sentence("Choose one of the two gateways, or none."),
             "advanced.preferred",
         )  # fmt: skip
     lease_ms = advanced.lease_s * 1000
     if lease_ms <= detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
         yield Finding("lease_too_short",
-                      Sentence("The lease of %(seconds)s s is not longer than it takes to find the other gateway dead "
-                               "(%(ms)s ms) and four heartbeats (%(heartbeat_ms)s ms).", seconds=advanced.lease_s,
+                      Sentence("The address lease of %(seconds)s s is too short. It must exceed the failure detection "
+                               "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
+                               seconds=advanced.lease_s,
                                ms=f"{detection_ms(settings):.0f}", heartbeat_ms=4 * advanced.heartbeat_ms),
-                      "Make the lease longer, or the heartbeat interval shorter.", "advanced.lease_s")
+                      Sentence("Make the lease longer, or the heartbeat interval shorter."), "advanced.lease_s")
 
 
 def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
-        yield Finding("reference_count", Sentence("There are more than %(limit)s references.", limit=MAX_REFERENCES),
-                      "Remove some.", "advanced.references")
+        yield Finding("reference_count",
+                      Sentence("There are more than %(limit)s reference addresses.", limit=MAX_REFERENCES),
+                      Sentence("Remove some."), "advanced.references")
     ours = {vip.address.ip for vip in settings.virtual_ips}
     ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
         if fault := address_fault(ip_interface(address)):
-            yield Finding("address", Sentence("The reference %(address)s %(fault)s.", address=address, fault=fault),
-                          "Enter a host's address.", where)
+            yield Finding("address",
+                          Sentence("The reference address %(address)s %(fault)s.", address=address, fault=fault),
+                          Sentence("Enter a host's address."), where)
         elif address in references[:at]:
-            yield Finding("duplicate", Sentence("The reference %(address)s is entered twice.", address=address),
-                          "Remove one.", where)
+            yield Finding("duplicate", Sentence("The reference address %(address)s is entered twice.", address=address),
+                          Sentence("Remove one."), where)
         elif address in ours or _is_own(address, known):
             yield Finding("reference_is_own",
-                          Sentence("The reference %(address)s is the cluster's own: it proves nothing about the "
+                          Sentence("The reference address %(address)s belongs to the cluster, so it does not test the "
                                    "network.", address=address),
-                          "Enter another machine's address, for example the upstream router's.", where)
+                          Sentence("Enter another machine's address, for example the upstream router's."), where)
         else:
             yield from _check_on_link(settings, known, address, where)
 
@@ -366,9 +381,9 @@ def _check_on_link(
             continue
         if not any(address in own.network for port in ports.values() for own in own_addresses(port)):
             yield Finding("reference_off_link",
-                          Sentence("The reference %(address)s is in none of %(name)s's networks.",
+                          Sentence("The reference address %(address)s is not in a subnet of %(name)s.",
                                    address=address, name=node.name),
-                          "Enter the address of a machine that both gateways reach without a router.", where)
+                          Sentence("Enter the address of a machine that both gateways reach without a router."), where)
 
 
 def masked(settings: Mapping[str, Any]) -> dict[str, Any]:

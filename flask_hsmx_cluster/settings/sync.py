@@ -266,7 +266,8 @@ class SettingsSync:
             self._rpc.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
         except ClusterError as error:
             self._cluster.store.record(
-                "settings_pending", "warning", "The other gateway has not taken over the settings yet.", [error.message]
+                "settings_pending", "warning", Sentence("The other gateway has not applied the settings yet."),
+                [error.message]
             )
             return False
         with self._cluster.state_lock:
@@ -299,7 +300,8 @@ class SettingsSync:
         revision = Revision.from_dict(arguments.get("revision"))
         revision.verify(cluster.store.keys())
         if revision.author != sender and not self.is_way_back(revision):
-            raise RevisionRefused("malformed", "Only its author brings a new settings revision.")
+            raise RevisionRefused("malformed",
+                                  Sentence("A new settings revision must come from the gateway that made it."))
         with cluster.state_lock:
             prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
             self._check_here(revision.settings)
@@ -420,7 +422,7 @@ class SettingsSync:
         cluster, peer_role, origin = self._cluster, message.get("role"), _origin(message.get("origin"))
         theirs = Offer.from_dict(message.get("offer"), cluster.store.keys(), known=cluster.require_heads().applied)
         if cluster.node_id not in _ids(theirs.applied.settings):
-            raise RevisionRefused("malformed", "The other gateway's settings do not know this gateway.")
+            raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
         leading = None
         if (own_role == "active") != (peer_role == "active"):
@@ -451,7 +453,8 @@ class SettingsSync:
         text = findings[0].text if findings else ""
         if findings and text != self._refused_before:
             cluster.store.record(
-                "settings_refused", "warning", "New settings do not fit this gateway.", [item.text for item in findings]
+                "settings_refused", "warning", Sentence("New settings do not fit this gateway."),
+                [item.text for item in findings]
             )
         self._refused_before = text
         if findings:
@@ -466,11 +469,11 @@ class SettingsSync:
     def _note_conflict(self, heads: Heads) -> None:
         other = heads.conflict or heads.applied
         self._cluster.store.record("settings_conflict", "warning",
-                                   "Both gateways were edited while they could not reach each other; choose one of "
-                                   "the two settings.",
+                                   Sentence("Both gateways were edited while they could not reach each other. Choose "
+                                            "which settings to keep."),
                                    [Sentence("in force: revision %(number)s of %(author_name)s",
                                              number=heads.applied.number, author_name=heads.applied.author_name),
-                                    Sentence("kept beside it: revision %(number)s of %(author_name)s",
+                                    Sentence("conflicting: revision %(number)s of %(author_name)s",
                                              number=other.number, author_name=other.author_name)])
 
 
@@ -522,6 +525,6 @@ def filled(
     except (KeyError, TypeError, AttributeError) as error:
         raise ChecksFailed([Finding(
             "malformed", Sentence("The settings cannot be read: %(error)s", error=f"{error!r:.100}"),
-            "Send them in the form in which they are shown.",
+            Sentence("Send them in the format that `flask cluster settings --json` shows."),
         )]) from None  # fmt: skip
     return found

@@ -33,20 +33,21 @@ _WHOLE = re.compile("-?[0-9]{1,19}")
 _ALIAS_ARGUMENTS = {
     "lines": Argument(str, {
         "type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."}),
-    "port": Argument(str, {"type": "string", "description": "Of the lines that name none."}).optional(),
+    "port": Argument(str, {"type": "string", "description": "The interface of the lines that name none."}).optional(),
     "dry_run": BOOLEAN.optional(),
 }  # fmt: skip
 _ALIASES = Verb("aliases", ADMINISTER, rest="POST aliases",
-                summary="Add a list of IP aliases, or say what it would add", arguments=_ALIAS_ARGUMENTS)  # fmt: skip
+                summary="Add a list of IP aliases, or preview it", arguments=_ALIAS_ARGUMENTS)  # fmt: skip
 #: Requests that the web app answers itself; the agent has no such verbs.
 _WEB_ONLY = (
     _ALIASES,
     Verb("interfaces", VIEW, rest="GET interfaces", summary="Own addresses of both gateways"),
-    Verb("promise", VIEW, rest="GET promise", summary="What each fault may cost"),
-    Verb("data", VIEW, rest="GET data", summary="How the shared data is"),
-    Verb("coverage", VIEW, rest="GET data/coverage", summary="What is shared of each table"),
+    Verb("promise", VIEW, rest="GET promise", summary="The longest outage for each fault"),
+    Verb("data", VIEW, rest="GET data", summary="The replication status"),
+    Verb("coverage", VIEW, rest="GET data/coverage", summary="The replication scope of each table"),
     Verb("export", VIEW, rest="GET data/quarantine/export", summary="All rows as a file",
          arguments={**ROW_FILTER, "format": choice("json", "csv").optional(default="json")}),
+    Verb("support", ADMINISTER, rest="GET support", summary="One file for support, from both gateways"),
     Verb("openapi", VIEW, rest="GET openapi.json", summary="This description"),
 )  # fmt: skip
 #: Every request of the REST API, by path under ``api/`` and method.

@@ -7,9 +7,10 @@ from typing import Any
 
 from markupsafe import Markup
 from wtforms import Field, Form, IntegerField, StringField
-from wtforms.validators import StopValidation, ValidationError
+from wtforms.validators import InputRequired, StopValidation, ValidationError
 from wtforms.widgets import TextInput, html_params
 
+from ..sentence import Sentence
 from ..settings import model as settings
 from ..settings import parsing
 from ..translate import gettext as _
@@ -46,12 +47,22 @@ def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Fie
     return validate
 
 
+def required(message: Sentence) -> Callable[[Form, Field], None]:
+    """Return a validator that demands input. Its message is translated when it is shown, not when a form is defined."""
+
+    def validate(form: Form, field: Field) -> None:
+        InputRequired(_(message))(form, field)
+
+    validate.field_flags = {"required": True}  # type: ignore[attr-defined]
+    return validate
+
+
 def check_stale_wait(text: str) -> None:
     """Accept any time in range, not only the choices: the command line may have set another."""
     low, _default, high = settings.STALE_WAIT_S
     value = parsing.stale_wait(text)
     if value is not None and not low <= value <= high:
-        raise ValueError(_("A whole number from %(low)s to %(high)s.", low=low, high=high))
+        raise ValueError(_("Enter a whole number from %(low)s to %(high)s.", low=low, high=high))
 
 
 class Within:
@@ -65,7 +76,7 @@ class Within:
         if field.data is None or not self.low <= field.data <= self.high:
             if not isinstance(field, TimeField):
                 field.errors = []  # WTForms' own message adds nothing
-            raise StopValidation(_("A whole number from %(low)s to %(high)s.", low=self.low, high=self.high))
+            raise StopValidation(_("Enter a whole number from %(low)s to %(high)s.", low=self.low, high=self.high))
 
 
 class TimeField(IntegerField):
@@ -95,7 +106,8 @@ class _Select:
     def __call__(self, field: ChoiceField, **attributes: Any) -> Markup:
         kept = [] if not field.data or field.data in dict(field.choices) else [(field.data, field.data)]
         options = Markup().join(
-            Markup("<option {}>{}</option>").format(_attributes(value=value, selected=value == field.data), label)
+            Markup("<option {}>{}</option>").format(_attributes(value=value, selected=value == field.data),
+                                                    _(label) if isinstance(label, Sentence) else label)
             for value, label in (*field.choices, *kept)
         )
         own = _attributes(**{"id": field.id, "name": field.name, **attributes})
@@ -134,8 +146,8 @@ class PortField(ChoiceField):
     def _choose_from(self, offered: list[tuple[str, str]], unknown: str) -> None:
         if self.data and self.data not in dict(offered):
             offered.append((self.data, unknown % {"port": self.data}))
-        self.choices = [("", _("Choose a port")), *offered]
+        self.choices = [("", _("Choose an interface")), *offered]
 
     def pre_validate(self, form: Form) -> None:
         if self.data and self._known is not None and self.data not in self._known:
-            raise ValidationError(_("This gateway has no port named %(port)s.", port=self.data))
+            raise ValidationError(_("This gateway has no interface %(port)s.", port=self.data))

@@ -12,15 +12,16 @@ from typing import Any
 from flask import abort, current_app, request
 from flask_wtf import FlaskForm
 from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
-from wtforms.validators import AnyOf, InputRequired, Length, Optional, StopValidation
+from wtforms.validators import AnyOf, Length, Optional, StopValidation
 
 from ..errors import Finding
 from ..interfaces import config as interfaces_config
 from ..interfaces import edit as interfaces_edit
+from ..sentence import Sentence
 from ..settings import fields, parsing
 from ..settings import model as settings
 from ..translate import gettext as _
-from .form_fields import ChoiceField, PortField, Ports, check_stale_wait, clean, number, parsed_by, trimmed
+from .form_fields import ChoiceField, PortField, Ports, check_stale_wait, clean, number, parsed_by, required, trimmed
 
 LINK_KINDS = ("sync", "backup", "service")
 NUMBERS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
@@ -43,7 +44,7 @@ class EndForm(Form):
         if self.port.data and not self.address.data:
             self.address.errors = [_("Enter the address on %(port)s.", port=self.port.data)]
         elif self.address.data and not self.port.data:
-            self.port.errors = [_("Choose the port of this address.")]
+            self.port.errors = [_("Choose the interface of this address.")]
         else:
             return valid
         return False
@@ -179,10 +180,10 @@ class SettingsForm(RevisionForm):
     boot_hold_s = number(settings.BOOT_HOLD_S, "s")
     announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(default=str(settings.STALE_WAIT_S[1]), validators=[parsed_by(check_stale_wait)], choices=[
-        ("0", _("none: serve at once")), ("60", "1 min"), ("300", "5 min"), ("900", "15 min"), ("3600", "1 h"),
-        ("never", _("for ever: until somebody says so")),
+        ("0", Sentence("none: serve at once")), ("60", "1 min"), ("300", "5 min"), ("900", "15 min"), ("3600", "1 h"),
+        ("never", Sentence("until an operator takes over")),
     ])
-    preferred = ChoiceField(choices=[("", _("none"))])
+    preferred = ChoiceField(choices=[("", Sentence("none"))])
     preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
     references = TextAreaField(validators=[parsed_by(fields.references)])
 
@@ -225,12 +226,12 @@ class SettingsForm(RevisionForm):
 
     def validate(self, extra_validators: Any = None) -> bool:
         valid = [bool(super().validate(extra_validators))]
-        valid.append(self._require(self.vip0.form, _("Enter the address that both gateways share.")))
+        valid.append(self._require(self.vip0.form, _("Enter the virtual IP.")))
         valid.append(self._require(
-            self.sync.mine.form, _("Enter the address over which this gateway talks to the other one.")))
+            self.sync.mine.form, _("Enter this gateway's address on the sync link.")))
         if self.peer_id:
             valid.append(self._require(
-                self.sync.other.form, _("Enter the other gateway's address on the same cable.")))
+                self.sync.other.form, _("Enter the other gateway's address on the sync link.")))
             valid += [self._paired(link) for link in (self.backup, self.service)]
         return all(valid)
 
@@ -314,8 +315,9 @@ class SettingsForm(RevisionForm):
 class JoinForm(ClusterForm):
     """Join the cluster of another gateway."""
 
-    address = StringField(filters=[clean], validators=[InputRequired(), parsed_by(fields.peer)])
-    code = StringField(filters=[clean], validators=[InputRequired()])
+    address = StringField(filters=[clean],
+                          validators=[required(Sentence("Enter the other gateway's address.")), parsed_by(fields.peer)])
+    code = StringField(filters=[clean], validators=[required(Sentence("Enter the pairing code."))])
     sync = FormField(EndForm)
     backup = FormField(EndForm)
     service = FormField(EndForm)
@@ -328,7 +330,7 @@ class JoinForm(ClusterForm):
     def validate(self, extra_validators: Any = None) -> bool:
         valid = bool(super().validate(extra_validators))
         needed = self._require(
-            self.sync.form, _("Enter the address over which this gateway talks to the other one."))
+            self.sync.form, _("Enter this gateway's address on the sync link."))
         return valid and needed
 
     def ends(self) -> dict[str, dict[str, Any]]:
@@ -366,21 +368,21 @@ class MaintenanceForm(_Form):
 class ReplaceForm(_Form):
     """Forget the other gateway."""
 
-    sure = BooleanField(validators=[InputRequired(_("Tick this if it is gone for good."))])
+    sure = BooleanField(validators=[required(Sentence("Tick this if the other gateway will not come back."))])
 
 
 class TakeOverForm(_Form):
     """Take over although the other gateway may still serve."""
 
     by = StringField(filters=[clean], validators=[
-        InputRequired(_("Enter your name: it is recorded.")), Length(max=64)])
-    sure = BooleanField(validators=[InputRequired(_("Tick this if you have made sure, or accept what may happen."))])
+        required(Sentence("Enter your name. It is recorded in the event log.")), Length(max=64)])
+    sure = BooleanField(validators=[required(Sentence("Tick this to accept the risk."))])
 
 
 class AsideForm(_Form):
     """Delete an archived copy."""
 
-    sure = BooleanField(validators=[InputRequired(_("Tick this if nobody needs it any more."))])
+    sure = BooleanField(validators=[required(Sentence("Tick this if the data is no longer needed."))])
 
 
 class ReapplyForm(_Form):

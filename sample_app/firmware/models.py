@@ -110,7 +110,10 @@ class Charge(Base):
     """An amount for the hotel's billing, numbered so that no two gateways give the same number."""
 
     __tablename__ = "charge"
-    __table_args__ = (ForeignKeyConstraint(["building", "number"], ["room.building", "room.number"]), SHARED)
+    __table_args__ = (
+        ForeignKeyConstraint(["building", "number"], ["room.building", "room.number"]),
+        {"info": {"cluster": Shared(label=("number", "text"))}},
+    )
 
     id: Mapped[uuid.UUID] = mapped_column(primary_key=True, default=uuid.uuid4)
     building: Mapped[str] = mapped_column(String(20))

@@ -15,7 +15,7 @@ from sqlalchemy.orm import Session, class_mapper
 from ... import models as m
 from ...decision.model import MAX_TERM
 from ...renewal.guide import Guide
-from ...sentence import keys_in, restored
+from ...sentence import Sentence, keys_in, restored
 from ...settings.model import Settings
 from ...settings.revisions import Revision
 from ...settings.values import Json, read, write
@@ -99,7 +99,7 @@ class GuideStore(StoreFile):
             try:
                 return Guide.from_dict({**data, "before": data["gateways"]})
             except ValueError:
-                raise damaged(self.path, "a renewal cannot be read") from None
+                raise damaged(self.path, Sentence("a renewal cannot be read")) from None
 
     def set_guide(self, guide: Guide) -> None:
         """Replace the stored renewal."""
@@ -126,7 +126,7 @@ class TermStore(GuideStore):
             row = session.get(m.ReservedTerm, 1)
             counter = row.counter if row else 0
         if not 0 <= counter <= MAX_TERM:
-            raise damaged(self.path, "the highest number of a reign makes no sense")
+            raise damaged(self.path, Sentence("the term counter is invalid"))
         return counter
 
     @staticmethod

@@ -27,9 +27,9 @@ from ...sentence import Sentence
 _STORAGE: dict[type, tuple[str, ...]] = {
     bool: ("integer",), int: ("integer",), float: ("real", "integer"), str: ("text",), bytes: ("blob",),
 }  # fmt: skip
-REPAIR_REMEDY = (
-    "Run `flask cluster agent repair` here: the file is kept aside, and this gateway begins anew. Then choose "
-    "Replace on the other gateway, and join here with the pairing code that it shows."
+REPAIR_REMEDY = Sentence(
+    "Run `flask cluster agent repair` on this gateway. It renames the file and starts with an empty one. Then choose "
+    "Replace on the other gateway, and join from this gateway with the pairing code."
 )
 
 
@@ -68,7 +68,7 @@ class StoreFile:
 
     def _create_file(self) -> None:
         if self.path.is_file() and self.path.stat().st_size == 0:  # an initialised store is never empty
-            raise damaged(self.path, "it is empty")
+            raise damaged(self.path, Sentence("it is empty"))
         try:
             self.path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
             handle = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
@@ -80,9 +80,9 @@ class StoreFile:
             other = error.errno in (errno.ELOOP, errno.EISDIR)
             raise StoreError(
                 Sentence("The node store %(path)s cannot be opened: %(why)s.", path=self.path, why=error.strerror),
-                "Move away what is there: it must be a file."
+                Sentence("Move it away: the node store must be a regular file.")
                 if other
-                else "The agent's user must own HSMX_CLUSTER_STATE_DIR, and its disk must be writable.",
+                else Sentence("The agent's user must own HSMX_CLUSTER_STATE_DIR, and its disk must be writable."),
             ) from None
 
     def _prepare_schema(self) -> None:
@@ -91,16 +91,16 @@ class StoreFile:
             if found > m.SCHEMA_VERSION:
                 raise StoreDamaged(Sentence("The node store %(path)s was written by a later version of the extension. "
                                             "This gateway stays out of the cluster.", path=self.path),
-                                   Sentence("Install that version again, or begin anew with this one. "
+                                   Sentence("Install that version again, or start over with this version. "
                                             "%(repair_remedy)s", repair_remedy=REPAIR_REMEDY))
             if found < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
-                raise damaged(self.path, "its consistency check failed")
+                raise damaged(self.path, Sentence("its consistency check failed"))
             if found == m.SCHEMA_VERSION:
                 return  # nothing is written: the disk may be full, and the agent must start
             if not found and connection.exec_driver_sql("SELECT name FROM sqlite_master").first():
                 raise StoreError(
-                    Sentence("The file %(path)s is no node store: another program's tables are in it.", path=self.path),
-                    "Move it away, or correct HSMX_CLUSTER_STATE_DIR.",
+                    Sentence("The file %(path)s is not a node store: it has another program's tables.", path=self.path),
+                    Sentence("Move it away, or correct HSMX_CLUSTER_STATE_DIR."),
                 )
             connection.exec_driver_sql("BEGIN IMMEDIATE")  # otherwise each statement would be a transaction
             for version in range(found or m.SCHEMA_VERSION, m.SCHEMA_VERSION):
@@ -119,7 +119,7 @@ class StoreFile:
                 wrong = or_(*(func.typeof(column).not_in(_storage(column)) for column in table.columns))
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
                     raise damaged(self.path,
-                                  Sentence("%(name)s has something else in it than it should", name=table.name))
+                                  Sentence("the table %(name)s has a value of the wrong type", name=table.name))
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -131,12 +131,12 @@ class StoreFile:
                 raise damaged(self.path, str(error.orig)) from None
             raise StoreError(
                 Sentence("The node store %(path)s cannot be used: %(orig)s.", path=self.path, orig=error.orig),
-                "See whether the disk is full or read-only, and whether a second agent runs.",
+                Sentence("Check whether the disk is full or read-only, and whether a second agent is running."),
             ) from None
         except DatabaseError as error:
             raise damaged(self.path, str(error.orig)) from None
         except UnicodeDecodeError:  # damaged text, possibly quoted in SQLite's error message
-            raise damaged(self.path, "text in it cannot be read") from None
+            raise damaged(self.path, Sentence("text in it cannot be read")) from None
 
     @contextmanager
     def _session(self) -> Iterator[Session]:

@@ -24,6 +24,7 @@ from ...heartbeat.data_freshness import DataFreshness
 from ...heartbeat.topology import Key
 from ...linux.clock import Moment, machine_boot_id
 from ...logs import Trouble
+from ...sentence import Sentence
 from ...settings.revisions import Heads, Revision, RevisionRefused
 from ...settings.values import Json, PortNumber, between, max_length
 from .. import event_log
@@ -162,7 +163,7 @@ class NodeStore(RevisionLog):
             try:  # with a corrupt key, the peer's messages would be refused
                 heads.applied.verify(self.keys())
             except RevisionRefused:
-                raise damaged(self.path, "the cluster's key does not fit its settings") from None
+                raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
 
     # -- identity ---------------------------------------------------------------------------------------------
 
@@ -219,9 +220,9 @@ class NodeStore(RevisionLog):
         def read(session: Session) -> str:
             identity = session.get(m.Identity, 1)
             if identity is None:
-                raise StoreError("This gateway has no identity yet.", "Start the agent.")
+                raise StoreError(Sentence("This gateway has no identity yet."), Sentence("Start the agent."))
             if re.fullmatch("[0-9a-f]{32}", identity.node_id) is None:
-                raise damaged(self.path, "its node id cannot be read")
+                raise damaged(self.path, Sentence("its node id cannot be read"))
             return identity.node_id
 
         return self._remember("node_id", read)
@@ -294,7 +295,7 @@ class NodeStore(RevisionLog):
                 except ValueError:
                     intact = False
                 if not intact:  # the next read would report a damaged store
-                    raise RevisionRefused("malformed", "These settings cannot be stored as they are.")
+                    raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
                 session.add(row)
                 NodeStore._note_user(session, revision)
         session.flush()
@@ -406,7 +407,7 @@ class NodeStore(RevisionLog):
         with self._session() as session:
             macs = {row.port: row.mac for row in session.scalars(select(m.PeerMac))}
         if not all(re.fullmatch("[0-9a-f]{2}(:[0-9a-f]{2}){5}", mac, re.ASCII) for mac in macs.values()):
-            raise damaged(self.path, "the other gateway's MAC cannot be read")
+            raise damaged(self.path, Sentence("the other gateway's MAC cannot be read"))
         return macs
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
@@ -417,7 +418,7 @@ class NodeStore(RevisionLog):
 
     def _http_port(self, row: m.Peer | m.Joining) -> int:
         if not 0 < row.http_port < 65536:
-            raise damaged(self.path, "the other gateway's port makes no sense")
+            raise damaged(self.path, Sentence("the other gateway's TCP port is invalid"))
         return row.http_port
 
     def _there(self, session: Session, head: m.RevisionHead) -> Revision | None:
