@@ -47,7 +47,7 @@ def forming(agent: FakeAgent) -> None:
 def healthy(agent: FakeAgent) -> None:
     agent.form()
     agent.data, agent.verified = data_status(), compared()
-    agent.files = files(files_tree("watched"), role="active")
+    agent.files = files(files_tree("synchronised"), role="active")
     _took_over(agent, 17_280.0, "an operator requested a failover")
 
 
@@ -66,7 +66,7 @@ def failed_over(agent: FakeAgent) -> None:
     healthy(agent)
     fault = "no cable or carrier on lan0"
     agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
-    agent.data, agent.files = following_status(), files(files_tree("equal"))
+    agent.data, agent.files = following_status(), files(files_tree("synchronised"))
     agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
     agent.alarms = [alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.",
                           "Check its cable and switch port.", 12.0)]
