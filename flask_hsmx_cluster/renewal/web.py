@@ -9,7 +9,7 @@ from flask import Blueprint, redirect, render_template, request, url_for
 from ..extension import state
 from ..text import status as words
 from ..translate import gettext as _
-from ..web import forms
+from ..web import forms, handover
 from ..web.access import needs
 from ..web.page import Answer, call, demand, page, show_message
 from . import text as renewal_words
@@ -82,7 +82,4 @@ def renewal_failover_page() -> Answer:
 def renewal_failover() -> Answer:
     """Fail over, and go on with the guide."""
     demand(forms.ActionForm())
-    answer = call("failover")
-    show_message(_("%(name)s is active now. It took %(time)s.", name=answer["to"],
-                   time=words.milliseconds(answer["took_ms"])))  # fmt: skip
-    return redirect(url_for(".renewal"), 303)
+    return handover.perform(lambda: words.failed_over(call("failover")), ".renewal")

@@ -16,15 +16,15 @@ from .fake_agent import files_tree as tree
 ASKS = files(tree("asks", asks=300, of=1200, examples=["a<b>.html"]))
 PROGRESS = {"tree": "portal", "files": 10, "size": 1024, "of_files": 40, "of_size": 4096}
 STATES: dict[str, tuple[Json, str, str]] = {
-    "same": (files(tree("synchronised")), "ok", "1,200 files, 2.0 MB, the same on gateway-b"),
+    "same": (files(tree("synchronised")), "ok", "1,200 files, 2.0 MB, identical on gateway-b"),
     "copying": (files(tree("copying"), progress=PROGRESS), "info", "10 of 40 files, 1.0 kB of 4.0 kB"),
-    "asks": (ASKS, "bad", "300 deletions wait for you"),
+    "asks": (ASKS, "bad", "awaiting your approval: 300"),
     "asks there": (files(tree("asks_there", asks=300), role="active"), "bad",
-                   "300 deletions wait for you on gateway-b"),
+                   "approval on the Files page of gateway-b: 300"),
     "failed": (files(tree("failed", error="it <broke>.", remedy="Mend it.")), "warn",
                "could not be copied: it <broke>. Mend it."),
     "problem": (files(tree("waiting"), problem="rsync is not installed."), "warn", "rsync is not installed."),
-    "unreadable": (files(tree("synchronised", unreadable_count=3)), "ok", "3 cannot be read"),
+    "unreadable": (files(tree("synchronised", unreadable_count=3)), "ok", "unreadable: 3"),
 }
 
 
@@ -39,7 +39,7 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
 
 def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, formed: FakeAgent) -> None:
     assert not client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"].strip()
-    assert "No files are kept as one" in client.get(PREFIX + "/files").text
+    assert "No files are replicated" in client.get(PREFIX + "/files").text
 
 
 @pytest.mark.parametrize(("database", "trees", "said"), [
@@ -58,7 +58,7 @@ def test_what_is_not_replicated_is_said_and_nothing_else(
 def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Flask, formed: FakeAgent) -> None:
     formed.files = ASKS
     page = client.get(PREFIX + "/files").text
-    assert "a&lt;b&gt;.html" in page and "Delete them here, too" in page
+    assert "a&lt;b&gt;.html" in page and "Approve deletion" in page
     token = re.search(r'name="csrf_token"[^>]*value="([^"]+)"', page)
     data = {"csrf_token": token[1]} if token else {}
     done = client.post(PREFIX + "/files/portal/allow", data=data, follow_redirects=True)

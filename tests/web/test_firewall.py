@@ -38,13 +38,13 @@ def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, 
 def test_a_mixed_pair_is_told_why_there_are_two(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware = "5.2.02"
     text = client.get(PAGE).text
-    assert "873/tcp" in text and "22/tcp" in text and "the other one 5.2.02" in text and "keep both until both" in text
+    assert "873/tcp" in text and "22/tcp" in text and "other gateway 5.2.02" in text and "Keep both open" in text
 
 
 def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware, formed.file_ports = "5.2.02", {"ssh": 2222, "rsync": 8730}
     text = client.get(PAGE).text
-    assert "need port 8730 before 5.2.03, and port 2222 from then on" in text
+    assert "TCP port 8730 before firmware 5.2.03, and TCP port 2222 from then on" in text
     rows = re.findall(r"(\d+)/tcp</span></th><td><code>[^<]*</code></td><td>(Files[^<]*)<", text)
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 
@@ -62,7 +62,7 @@ def test_what_lets_in_more_is_said(client: FlaskClient, formed: FakeAgent) -> No
     formed.findings = [Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False)]
     formed.firewall_closes = False
     text = client.get(PAGE).text
-    assert "5432/tcp &lt;is&gt; open." in text and "Name one." in text and "closes anything" in text
+    assert "5432/tcp &lt;is&gt; open." in text and "Name one." in text and "blocks nothing" in text
     formed.firewall_closes = None
     assert "could not be read" in client.get(PAGE).text
 
@@ -81,7 +81,7 @@ def test_who_may_not_look_sees_nothing(make_app: Callable[..., Flask], formed: F
 
 def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     code, text = run(app, "rules")
-    assert code == 0 and "22/tcp  192.168.254.2" in text and "Both gateways speak alike" in text
+    assert code == 0 and "22/tcp  192.168.254.2" in text and "Both gateways use the same ports" in text
     assert run(app, "rules", "--format", "nft")[1].startswith("# Rules for the other gateway, for `nft -f`")
     assert "iptables -I INPUT" in run(app, "rules", "--format", "iptables")[1]
     assert len(json.loads(run(app, "rules", "--json")[1])["rules"]) == 8

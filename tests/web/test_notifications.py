@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -49,7 +50,7 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
 
 
 def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
-    assert "Nobody is told of alarms yet" in client.get(PAGE).text
+    assert "Nobody is notified of alarms yet" in client.get(PAGE).text
     assert send(client, "/mail", **TYPED).status_code == 303
     assert held(formed) == [{**ROW, "password": "geheim"}]
     common = {"least": "warning", "repeat_min": "5", "remind_h": "0", "enabled": "y"}
@@ -63,19 +64,19 @@ def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> No
 @pytest.mark.parametrize(
     ("kind", "typed", "message"),
     [
-        ("mail", {"name": "a b"}, "is no name for a notification target"),
-        ("mail", {"address": "http://mail"}, "cannot be used as the server"),
+        ("mail", {"name": "a b"}, "is not a valid name for a notification target"),
+        ("mail", {"address": "http://mail"}, "is not a valid server address"),
         ("mail", {"sender": "g@example.com\r\nBcc: x@example.com"}, "cannot be read"),
-        ("mail", {"sender": "g@example.com> SIZE=1"}, "is no e-mail address"),
-        ("mail", {"recipients": ""}, "Nobody gets the mails"),
-        ("mail", {"security": "none"}, "for everybody to read"),
+        ("mail", {"sender": "g@example.com> SIZE=1"}, "is not a valid e-mail address"),
+        ("mail", {"recipients": ""}, "has no recipients"),
+        ("mail", {"security": "none"}, "sent unencrypted"),
         ("mail", {"repeat_min": "0"}, "A whole number from 1 to 1440"),
-        ("webhook", {"address": "file:///etc/passwd"}, "cannot be used as the server"),
-        ("webhook", {"address": "gopher://x/"}, "cannot be used as the server"),
-        ("webhook", {"address": "https://user:pw@x.example/"}, "cannot be used as the server"),
-        ("webhook", {"address": "https://x.example/", "fingerprint": "zz"}, "not that of a certificate"),
-        ("syslog", {"address": "unix:dev/log"}, "cannot be used as the server"),
-        ("syslog", {"address": "tcp://x:99999"}, "cannot be used as the server"),
+        ("webhook", {"address": "file:///etc/passwd"}, "is not a valid server address"),
+        ("webhook", {"address": "gopher://x/"}, "is not a valid server address"),
+        ("webhook", {"address": "https://user:pw@x.example/"}, "is not a valid server address"),
+        ("webhook", {"address": "https://x.example/", "fingerprint": "zz"}, "fingerprint is invalid"),
+        ("syslog", {"address": "unix:dev/log"}, "is not a valid server address"),
+        ("syslog", {"address": "tcp://x:99999"}, "is not a valid server address"),
     ],
 )
 def test_what_is_wrong_is_shown_and_no_password_comes_back(
@@ -90,7 +91,7 @@ def test_how_it_is_can_be_seen_and_its_password_cannot(client: FlaskClient, told
     assert "Everything was delivered" in client.get(PAGE).text
     told.notify[0] |= {"failures": 3, "error": "mail.example.com refuses <the> connection."}
     page = client.get(PAGE).text
-    assert "Not reached 3 times in a row: mail.example.com refuses &lt;the&gt; connection." in page
+    assert "Delivery failed 3 times in a row: mail.example.com refuses &lt;the&gt; connection." in page
     form = client.get(f"{PAGE}/target/night").text
     assert 'value="a@example.com, b@example.com"' in form and "geheim" not in form
     assert client.get(f"{PAGE}/target/other").status_code != 200
@@ -108,7 +109,9 @@ def test_the_test_says_what_the_server_said(client: FlaskClient, told: FakeAgent
     assert "delivered. It answered 200 OK." in client.get(PAGE).text
     told.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
     send(client, "/target/night/test")
-    assert "not delivered. mail.example.com refuses the connection." in client.get(PAGE).text
+    (flashed,) = re.findall(r"<p [^>]*data-flash.*?</p>", client.get(PAGE).text, re.DOTALL)
+    assert "not delivered. mail.example.com refuses the connection." in flashed
+    assert "hsmx-bad" in flashed and "✓" not in flashed
 
 
 def test_it_is_removed(client: FlaskClient, told: FakeAgent) -> None:
@@ -117,8 +120,6 @@ def test_it_is_removed(client: FlaskClient, told: FakeAgent) -> None:
 
 
 def test_ids_are_there_once_and_each_label_has_its_field(client: FlaskClient, told: FakeAgent) -> None:
-    import re
-
     page = client.get(PAGE).text
     ids, labels = re.findall(r' id="([^"]+)"', page), re.findall(r'<label for="([^"]+)"', page)
     assert len(ids) == len(set(ids)) and set(labels) <= set(ids) and "mail-address" in labels

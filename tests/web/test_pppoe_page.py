@@ -40,7 +40,7 @@ def dialled(formed: FakeAgent) -> FakeAgent:
     """A cluster with a connection that is up."""
     assert formed.settings is not None
     formed.settings["pppoe"] = [dict(ROW)]
-    formed.pppoe = [{"name": "fibre", "state": "up", "text": "up with 10.60.0.10", "interface": "ppp0", "since_s": 61}]
+    formed.pppoe = [{"name": "fibre", "state": "up", "text": "Up with 10.60.0.10", "interface": "ppp0", "since_s": 61}]
     return formed
 
 
@@ -56,11 +56,11 @@ def test_one_is_added(client: FlaskClient, formed: FakeAgent) -> None:
 @pytest.mark.parametrize(
     ("typed", "message"),
     [
-        ({"name": "a b"}, "is no name for a connection"),
+        ({"name": "a b"}, "is not a valid connection name"),
         ({"port": ""}, "Choose a port"),
         ({"user": ""}, "has no user name"),
         ({"mtu": "9"}, "A whole number from 576 to 1500"),
-        ({"password": "geheim\x07"}, "At most 200 bytes"),
+        ({"password": "geheim\x07"}, "at most 200 bytes"),
         ({"port": "sync0"}, "303"),
     ],
 )
@@ -69,7 +69,7 @@ def test_what_is_wrong_is_shown_at_its_field_and_no_password_comes_back(
 ) -> None:
     answer = send(client, **{**TYPED, **typed})
     if message == "303":  # a cable between the gateways: odd, but allowed
-        assert answer.status_code == 303 and "the cable between the two gateways" in client.get(PAGE).text
+        assert answer.status_code == 303 and "the sync link or the backup link" in client.get(PAGE).text
         return
     assert answer.status_code == 422 and message in answer.text and "geheim" not in answer.text
     assert not held(formed)
@@ -110,7 +110,7 @@ def test_who_may_only_look_cannot_change(make_app: Any, dialled: FakeAgent) -> N
 
 
 def test_the_command_line_does_the_same(app: Flask, dialled: FakeAgent) -> None:
-    assert "up with 10.60.0.10" in run(app, "list").stdout
+    assert "Up with 10.60.0.10" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["connections"]
     assert row["standing"]["state"] == "up" and row["password"] == ""
     options = ("--port", "lan0", "--user", "x", "--no-default-route", "--password-stdin")
@@ -151,7 +151,7 @@ def test_a_text_that_pppd_cannot_take_is_told_beside_its_field(
 ) -> None:
     answer = send(client, **{**TYPED, field: text})
     assert answer.status_code == 422 and held(formed) == []
-    assert "At most 200 bytes" in messages(answer.text, field) and "cannot be read" not in answer.text
+    assert "at most 200 bytes" in messages(answer.text, field) and "cannot be read" not in answer.text
 
 
 def test_a_password_that_is_no_text_is_refused_in_words(app: Flask, formed: FakeAgent) -> None:

@@ -34,7 +34,7 @@ def test_both_certificates_stand_side_by_side(client: Any, formed: FakeAgent) ->
         **{**vars(formed.renewing.facts[OWN_ID]), "certificate": certificate(0xAB, -1)}
     )
     shown = text(client)
-    assert "has expired" in shown and "19 days left" in shown and "wifi.hotel.example" in shown
+    assert "✕ expired" in shown and "19 days left" in shown and "wifi.hotel.example" in shown
     assert "00:AB" in shown and "CN=Example CA" in shown
 
 
@@ -48,24 +48,24 @@ def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> N
     assert states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
     assert "Fail over …" in text(client)
     confirmation = client.get(PAGE + "/failover").text
-    assert "gateway-b takes 10.0.0.100 over" in confirmation
+    assert "10.0.0.100" in confirmation and "data-moves" in confirmation
     done = client.post(PAGE + "/failover")
     assert done.status_code == 303 and done.location.endswith("/renewal") and formed.role == "passive"
     assert states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
-    assert "gateway-b is done, gateway-a is left" in text(client)
+    assert "gateway-b is done, gateway-a is next" in text(client)
     formed.renewing.renew(OWN_ID)
     assert set(states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
-    assert "Done: both gateways show their new certificates." in text(client) and "Close it" in text(client)
+    assert "Done: both gateways serve their new certificates." in text(client) and "All steps are done." in text(client)
     client.post(PAGE + "/end")
-    assert states(client) == [] and "Begin" in text(client)
+    assert states(client) == [] and "Start" in text(client)
 
 
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"certificate": certificate(2, 20)}, "was restarted, but shows the certificate that it had at the start"),
-        ({"certificate": None, "problem": "port 443 refuses"}, "gateway-b shows no certificate: port 443 refuses."),
-        ({"certificate": certificate(9, -1)}, "shows a certificate that has expired"),
+        ({"certificate": certificate(2, 20)}, "was rebooted but still serves the old certificate"),
+        ({"certificate": None, "problem": "port 443 refuses"}, "gateway-b serves no certificate: port 443 refuses."),
+        ({"certificate": certificate(9, -1)}, "serves an expired certificate"),
     ],
 )
 def test_what_stands_in_the_way_is_said_and_no_fail_over_offered(
@@ -80,14 +80,14 @@ def test_no_fail_over_is_offered_while_the_other_one_is_not_ready(client: Any, f
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID)
     formed.alarms.append({"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1})
-    assert "Not yet: a fail-over would not work now." in text(client) and "Fail over …" not in text(client)
+    assert "Not yet: a failover would not work now." in text(client) and "Fail over …" not in text(client)
 
 
 def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
     shown = text(client)
-    assert "5.3.0 (at the start 5.2.03)" in shown and "The two speak protocol 4 meanwhile" in shown
+    assert "5.3.0 (previously 5.2.03)" in shown and "use protocol 4 for now" in shown
     formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
         **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
     )
@@ -104,7 +104,7 @@ def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent)
 
 def test_both_are_looked_at_by_a_button(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/look").status_code == 303 and ("renewal_look", {}) in formed.calls
-    assert "have looked at their certificates just now" in text(client)
+    assert "Both certificates have been checked" in text(client)
 
 
 def test_a_refusal_of_the_agent_is_shown(client: Any, formed: FakeAgent) -> None:
@@ -127,7 +127,7 @@ def test_the_command_line_does_the_same(run: Callable[..., Result], formed: Fake
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
     formed.renewing.renew(PEER_ID)
     said = run("renewal", "status", "--look").output
-    assert "▶ Make gateway-b active" in said and "flask cluster failover" in said and "✓ 19 days left" not in said
+    assert "▶ Fail over to gateway-b" in said and "flask cluster failover" in said and "✓ 19 days left" not in said
     assert json.loads(run("renewal", "status", "--json").output)["may_fail_over"] is True
     assert "is ended" in run("renewal", "end").output
     run("renewal", "begin", "nonsense", code=2)

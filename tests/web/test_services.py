@@ -35,18 +35,18 @@ def told(*services: Json, hooks: tuple[Json, ...] = (), checks: tuple[Json, ...]
 
 
 STATES: dict[str, tuple[Json, str, str]] = {
-    "in order": (told(service(), hooks=(hook(),)), "ok", "on the active gateway only, for 1"),
+    "in order": (told(service(), hooks=(hook(),)), "ok", "running for 1 min 1 s; runs on the active"),
     "on both": (told(service(runs_on="both")), "ok", "on both gateways"),
-    "stands by": (told(service(wanted=False, runs=False, state="stopped")), "ok", "stands by: it runs on the active"),
-    "is started": (told(service(runs=False, state="changes")), "info", "is being started"),
-    "is stopped": (told(service(wanted=False, state="changes")), "info", "is being stopped"),
-    "fails": (told(service(runs=False, state="failed", problem="it <ended>.")), "bad", "does not run: it <ended>."),
+    "stands by": (told(service(wanted=False, runs=False, state="stopped")), "ok", "stopped; runs on the active"),
+    "is started": (told(service(runs=False, state="changes")), "info", "starting"),
+    "is stopped": (told(service(wanted=False, state="changes")), "info", "stopping"),
+    "fails": (told(service(runs=False, state="failed", problem="it <ended>.")), "bad", "not running: it <ended>."),
     "does not stop": (told(service(wanted=False, state="failed", problem="it hangs.")), "bad", "although this gateway"),
-    "dies again and again": (told(service(restarts=3, problem="it has ended.")), "bad", "Started again 3 times"),
+    "dies again and again": (told(service(restarts=3, problem="it has ended.")), "bad", "Restarted 3 times"),
     "hook failed": (told(service(), hooks=(hook(state="failed", problem="no disk."),)), "warn", "failed 5 s ago: no"),
     "not called": (told(hooks=(hook(state="not_called", called_s=None, took_ms=None),)), "ok", "not called yet"),
-    "check": (told(checks=(check(),)), "ok", "was in order 3 s ago"),
-    "check unknown": (told(checks=(check(state="unknown", checked_s=None),)), "ok", "not carried out yet"),
+    "check": (told(checks=(check(),)), "ok", "passed 3 s ago"),
+    "check unknown": (told(checks=(check(state="unknown", checked_s=None),)), "ok", "not run yet"),
     "check that moves": (told(checks=(check(state="bad", problem="it is out."),)), "bad", "failed 3 s ago: it is out."),
     "check that tells": (told(checks=(check(state="bad", moves_role=False),)), "warn", "failed 3 s ago"),
     "problem": (told(problem="The process does not run.", remedy="See the log."), "bad", "The process does not run."),
@@ -65,7 +65,7 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
 
 def test_nothing_is_shown_where_nothing_follows_the_role(client: Any, app: Flask, formed: FakeAgent) -> None:
     assert "hsmx-services" not in client.get(PREFIX + "/").text
-    assert "states no services" in app.test_cli_runner().invoke(args=["cluster", "services"]).output
+    assert "declares no services" in app.test_cli_runner().invoke(args=["cluster", "services"]).output
 
 
 def test_programs_get_it_as_json(app: Flask, formed: FakeAgent) -> None:

@@ -178,7 +178,7 @@ def test_without_room_to_keep_what_is_ours_nothing_is_overwritten(
     monkeypatch.setattr(pullers, "_same_disk", lambda _one, _other: False)
     monkeypatch.setattr(pullers, "_free", lambda path: 10**12 if path == str(gateway.here) else 1000)
     result = gateway.pull()
-    assert "kept aside" in result.error and str(gateway.places.directory) in result.remedy
+    assert "to archive" in result.error and str(gateway.places.directory) in result.remedy
     assert (gateway.here / "changed").read_text() == "ours"
     monkeypatch.undo()
     assert not gateway.pull().error and gateway.asides() == [{"changed": "ours"}]

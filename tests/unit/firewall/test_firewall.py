@@ -115,10 +115,10 @@ def test_single_addresses_are_in_order() -> None:
 
 def test_a_range_and_a_missing_source_are_warned_about() -> None:
     ((key, said),) = judged(host(source="10.99.0.0/24", note="copy"))
-    assert key == "firewall_range" and "5432/tcp (the database) is open to 10.99.0.0/24" in said
+    assert key == "firewall_range" and "5432/tcp (database)" in said and "is 10.99.0.0/24" in said
     assert "rule 1 (“copy”)" in said and "10.99.0.2" in said
     ((key, said),) = judged(host(source=""))
-    assert key == "firewall_anybody" and "names no source address" in said and "10.99.0.2" in said
+    assert key == "firewall_anybody" and "is no source address" in said and "10.99.0.2" in said
 
 
 def test_rules_for_others_and_of_other_ports_are_not_the_clusters() -> None:
@@ -216,7 +216,7 @@ def test_other_hooks_and_tables_that_are_left_out(nft: Callable[[str], Any]) -> 
     chain = "add table inet {0}; add chain inet {0} {1} {{ type filter hook {1} priority 0; }};"
     chain += "add rule inet {0} {1} tcp dport 5432 accept;"
     listing = nft(chain.format("filter", "output") + chain.format("mine", "input"))
-    assert [one.where for one in check.allowed(listing)] == ["the packet rule in table inet mine, chain input"]
+    assert [one.where for one in check.allowed(listing)] == ["the nftables rule in table inet mine, chain input"]
     assert check.allowed(listing, but=["mine"]) == []
     assert not check.closes(listing)
 

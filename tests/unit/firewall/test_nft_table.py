@@ -195,7 +195,7 @@ def test_each_direction_is_tried_and_named(heard: World, monkeypatch: pytest.Mon
         return "no answer in time" if (route.remote, port) == ("10.9.0.1", 22) else ""
 
     monkeypatch.setattr(ports, "reachable", closed)
-    expected = "B does not reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
+    expected = "B cannot reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
     assert texts(heard, "A") == texts(heard, "B") == [expected]
     checked = {one["key"]: one["ok"] for one in heard.a.service.preflight()["checked"]}
     assert not checked["ports"] and checked["firewall"]
@@ -215,7 +215,7 @@ def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(heard: Wor
 def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
     heard.cut = True
     (found,) = texts(heard)
-    assert found.startswith("B could not be asked to try the ports of A")
+    assert found.startswith("B could not be asked to test the TCP ports of A")
 
 
 @pytest.mark.parametrize("told", [None, 7, [7], [{}], [{"use": "ssh", "protocol": "tcp", "port": 0}], [{}] * 99,

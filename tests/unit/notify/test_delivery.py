@@ -215,7 +215,7 @@ def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server
 def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
     box = Mailbox(certificate.context)
     with mailing(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
-        assert "has taken it" in mail.send(target, MESSAGE)
+        assert "accepted the e-mail" in mail.send(target, MESSAGE)
     (raw,) = box.mails
     read = message_from_bytes(raw, policy=email_policy)
     assert read["Subject"] == "[gateway-a] ALARM: gateway-b is not heard. Äh. (+1)"
@@ -234,7 +234,7 @@ def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certif
     assert certificate.fingerprint in refused.value.message
     with (
         mailing(box, user="u", password="geheim", fingerprint="0" * 64) as target,
-        pytest.raises(DeliveryFailed, match="another certificate"),
+        pytest.raises(DeliveryFailed, match="does not match"),
     ):
         mail.send(target, MESSAGE)
     assert not box.mails and not any(word.upper().startswith("AUTH") for word in box.words)
@@ -257,12 +257,12 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> Non
 @pytest.mark.parametrize(
     ("answers", "words"),
     [
-        ({"MAIL": "550 no such sender"}, "does not accept the sender gateway@example.com: 550 no such sender"),
-        ({"RCPT": "550 5.1.1 unknown"}, "does not accept night@example.com: 550 5.1.1 unknown"),
-        ({".": "451 scanner down"}, "does not take the mail: 451 scanner down"),
+        ({"MAIL": "550 no such sender"}, "rejected the sender gateway@example.com: 550 no such sender"),
+        ({"RCPT": "550 5.1.1 unknown"}, "rejected night@example.com: 550 5.1.1 unknown"),
+        ({".": "451 scanner down"}, "rejected the e-mail: 451 scanner down"),
         ({"rcpt TO:<x@example.com>": "421 closing"}, "421 closing"),
-        ({"DATA": "452 disk full"}, "does not take the mail: 452 disk full"),
-        ({"MAIL": "550 \x00\x1b[2J" * 300}, "does not accept the sender"),
+        ({"DATA": "452 disk full"}, "rejected the e-mail: 452 disk full"),
+        ({"MAIL": "550 \x00\x1b[2J" * 300}, "rejected the sender"),
     ],
 )
 def test_what_a_mail_server_refuses_is_said_in_its_words(answers: dict[str, str], words: str) -> None:
@@ -276,14 +276,14 @@ def test_a_wrong_password_is_said(certificate: Certificate) -> None:
     box = Mailbox(certificate.context, password=False)
     with (
         mailing(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
-        pytest.raises(DeliveryFailed, match="does not accept user name and password: 535 who are you"),
+        pytest.raises(DeliveryFailed, match="rejected the user name or password: 535 who are you"),
     ):
         mail.send(target, MESSAGE)
 
 
 @pytest.mark.parametrize(
     ("answers", "password", "words"),
-    [({"AUTH": "334 abcde"}, "x", "does not speak SMTP"), ({}, "schlüssel", "ASCII")],
+    [({"AUTH": "334 abcde"}, "x", "valid SMTP"), ({}, "schlüssel", "ASCII")],
 )
 def test_a_login_that_cannot_be_made_is_said(answers: dict[str, str], password: str, words: str) -> None:
     box = Mailbox(answers=answers)
@@ -298,7 +298,7 @@ def test_a_mail_that_was_taken_is_taken_however_the_server_parts() -> None:
     """Else it would be sent again and again."""
     box = Mailbox(answers={"QUIT": "500 stay"})
     with mailing(box, security="none") as target:
-        assert "has taken it" in mail.send(target, MESSAGE)
+        assert "accepted the e-mail" in mail.send(target, MESSAGE)
     assert len(box.mails) == 1
 
 
@@ -311,8 +311,8 @@ def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -
     with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
         arrived, answer = sending.wait()
-    assert arrived and len(box.mails) == 1 and "taken it for here@x.org." in answer and "450 greylisted" in answer
-    assert sending.flaw == "The mail server does not accept gone@x.org: 550 unknown. Correct or remove the address."
+    assert arrived and len(box.mails) == 1 and "accepted the e-mail for here@x.org." in answer and "450 greylisted" in answer
+    assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
     assert sending.later == ("grey@x.org",)
 
 
@@ -404,7 +404,7 @@ def test_redirects_are_not_followed() -> None:
         pytest.raises(DeliveryFailed) as refused,
     ):
         webhook.send(target, MESSAGE)
-    assert got == [] and "redirects are not followed" in refused.value.message
+    assert got == [] and "Redirects are not followed" in refused.value.message
 
 
 def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -420,10 +420,10 @@ def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch
     [
         (reply(500, b"broken " * 100000), "500"),
         (reply(403, b"\x1b[2J<script>\x00"), "403"),
-        (lambda one: one.wfile.write(b"SSH-2.0-x\r\n"), "does not speak HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "does not speak HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "does not speak HTTP"),
-        (lambda one: None, "does not speak HTTP"),
+        (lambda one: one.wfile.write(b"SSH-2.0-x\r\n"), "valid HTTP"),
+        (lambda one: one.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "valid HTTP"),
+        (lambda one: one.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "valid HTTP"),
+        (lambda one: None, "valid HTTP"),
     ],
 )
 def test_a_bad_receiver_is_said_in_short(answer: Any, words: str) -> None:
@@ -436,7 +436,7 @@ def test_https_believes_the_stated_certificate_only(certificate: Certificate) ->
     with hooked(reply(200), certificate.context) as (target, got):
         with pytest.raises(DeliveryFailed, match=certificate.fingerprint):
             webhook.send(target, MESSAGE)
-        with pytest.raises(DeliveryFailed, match="another certificate"):
+        with pytest.raises(DeliveryFailed, match="does not match"):
             webhook.send(replace(target, fingerprint="1" * 64), MESSAGE)
         assert got == []
         webhook.send(replace(target, fingerprint=certificate.fingerprint), MESSAGE)
@@ -522,4 +522,4 @@ def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setattr("flask_hsmx_cluster.agent.workers.SEND_TIMEOUT_S", 0.1)
         target = replace(HOOK, address=f"http://127.0.0.1:{silent.getsockname()[1]}/")
-        assert SenderProcess(target, MESSAGE).wait() == (False, "Sending took too long.")
+        assert SenderProcess(target, MESSAGE).wait() == (False, "Sending timed out.")

@@ -285,7 +285,7 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
 def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
     from flask_hsmx_cluster.errors import RequestRefused
 
-    with pytest.raises(RequestRefused, match="no news"):
+    with pytest.raises(RequestRefused, match="cannot be read"):
         pair.notifiers["A"]._on_news(pair.world.b.store.node_id, told)
 
 

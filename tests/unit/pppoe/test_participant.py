@@ -102,7 +102,7 @@ def test_the_role_brings_it_up_and_its_end_ends_it(make: Make, tmp_path: Path, p
 def test_the_other_gateway_is_given_time_to_end_its_session(make: Make, tmp_path: Path) -> None:
     one = make(UP + STAYS, bound_s=600.0)
     one.after_active()
-    assert shown(one)["state"] == "waiting" and "waits" in shown(one)["text"]
+    assert shown(one)["state"] == "waiting" and "Waiting" in shown(one)["text"]
     with pytest.raises(RequestRefused):  # an operator has patience, too
         one.command(name="nobody", connect=True)
     one.command(name="fibre", connect=True)
@@ -140,7 +140,7 @@ def test_a_refused_password_is_said_and_not_tried_at_once_again(make: Make, tmp_
     become_active(one)
     until(lambda: shown(one)["state"] == "error")
     assert [(alarm["key"], alarm["severity"]) for alarm in one.status()["alarms"]] == [("pppoe_fibre", "critical")]
-    assert "refused user name and password" in shown(one)["text"] and "secret" not in str(one.status())
+    assert "refused the user name or password" in shown(one)["text"] and "secret" not in str(one.status())
     one.tick(0.0)
     assert dialled(tmp_path) == 1
 
@@ -150,7 +150,7 @@ def test_a_lost_session_is_dialled_again(make: Make, tmp_path: Path, monkeypatch
     one = make(UP + "exit 16")
     become_active(one)
     until(lambda: dialled(tmp_path) >= 3)
-    until(lambda: shown(one)["fault"] == "The provider's side has ended the session.")
+    until(lambda: shown(one)["fault"] == "The provider has ended the session.")
 
 
 def test_an_operator_disconnects_it_until_the_role_moves(make: Make) -> None:

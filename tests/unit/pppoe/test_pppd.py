@@ -140,7 +140,7 @@ def test_its_log_is_understood() -> None:
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
     assert told("refused").wrong_password and "refused" in told("refused").fault
     assert told("silent").fault == "No access concentrator answers on wan0."
-    assert told("dead").fault == "The provider's side has stopped answering."
+    assert told("dead").fault == "The provider has stopped answering."
     assert told("no_kernel").fault == "The kernel of this gateway has no PPP."
 
 
@@ -212,7 +212,7 @@ def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, mon
 
 def test_a_port_that_is_not_there_is_said(tmp_path: Path) -> None:
     run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), fake(tmp_path, "exit 2"), tmp_path)
-    with pytest.raises(ConfigError, match="no port gone0"):
+    with pytest.raises(ConfigError, match="no interface gone0"):
         run.start()
     assert not list(tmp_path.glob("*.options"))
 

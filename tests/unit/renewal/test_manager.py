@@ -108,7 +108,7 @@ def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, see
 def test_what_cannot_be_found_out_counts_as_unfit(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
-    with pytest.raises(RequestRefused, match="Nothing is known of the other gateway"):
+    with pytest.raises(RequestRefused, match="status is unknown"):
         world.a.service.failover()
 
 
@@ -118,7 +118,7 @@ def test_the_other_gateway_is_looked_at_right_before_the_fail_over(world: World)
     assert world.a.service.renewal_look()["may_fail_over"]
     shows(world.b, None, boot="second")  # its web server has died a moment ago
     assert world.a.service.renewal()["may_fail_over"]
-    with pytest.raises(RequestRefused, match="shows no certificate"):
+    with pytest.raises(RequestRefused, match="serves no certificate"):
         world.a.service.failover()
 
 
@@ -141,7 +141,7 @@ def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> 
 
 def test_only_what_can_be_followed_is_begun(world: World) -> None:
     object.__setattr__(world.b.config, "https", "")
-    with pytest.raises(RequestRefused, match="Which certificate B shows is not known") as refused:
+    with pytest.raises(RequestRefused, match="not configured on B") as refused:
         world.a.service.renewal_begin("certificate")
     assert "HSMX_CLUSTER_HTTPS" in refused.value.remedy
     world.a.service.renewal_begin("extension")
@@ -213,7 +213,7 @@ def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
     }  # fmt: skip
     shows(world.b, certificate(2, days=-3))
     run_job(world.b)
-    assert keys(world.a)["peer_certificate"][1] == "The certificate of B has expired: browsers warn of it."
+    assert keys(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
     assert any(one["key"] == "certificate" for one in world.a.service.status()["alarms"])
 
 

@@ -98,11 +98,11 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
             delivery.tls(seen.fingerprint).wrap_socket(plain)
     assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
-    assert "old version of TLS" in delivery.failure(refused.value, "it", port).message
+    assert "versions below 1.2" in delivery.failure(refused.value, "it", port).message
 
 
 def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
-    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="speaks TLS, but"):
+    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="refuses the TLS handshake"):
         look("127.0.0.1", port)
 
 
@@ -115,9 +115,9 @@ def test_without_alternative_names_it_is_for_its_common_name() -> None:
 
 def test_what_shows_no_certificate_is_said() -> None:
     with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
-        with pytest.raises(NotSeen, match="does not speak TLS"):
+        with pytest.raises(NotSeen, match="does not answer with TLS"):
             look("127.0.0.1", port)
-        with pytest.raises(ClusterError, match="does not speak TLS"):
+        with pytest.raises(ClusterError, match="does not answer with TLS"):
             by_process(f"127.0.0.1:{port}")
     with pytest.raises(ClusterError, match="nothing answers"):
         by_process(f"127.0.0.1:{port}")

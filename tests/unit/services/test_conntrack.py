@@ -326,7 +326,7 @@ def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
         tracking.tick(now_s)
     (alarm,) = tracking.status()["alarms"]
     assert "the kernel does not track connections" in alarm["text"] and "modprobe nf_conntrack" in alarm["remedy"]
-    assert caplog.messages == ["conntrackd does not run: the kernel does not track connections"]
+    assert caplog.messages == ["conntrackd is not running: the kernel does not track connections"]
 
 
 def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(

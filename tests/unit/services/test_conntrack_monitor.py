@@ -60,7 +60,7 @@ def test_nothing_is_asked_while_all_arrives(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fault", "words"), [(DEAF, "from a to b do not arrive"), ({"silent": ["backup0"]}, "backup link from a to b")]
+    ("fault", "words"), [(DEAF, "do not arrive (from a to b)"), ({"silent": ["backup0"]}, "backup link from a to b")]
 )
 def test_both_name_the_direction_once(pair: Pair, fault: dict[str, Any], words: str) -> None:
     pair.shown["b"] |= fault
@@ -76,7 +76,7 @@ def test_both_name_the_direction_once(pair: Pair, fault: dict[str, Any], words: 
 def test_no_firewall_is_blamed_where_it_does_not_run(pair: Pair) -> None:
     pair.shown = {"a": pair.shown["a"] | DEAF, "b": {}}
     (alarm,) = pair.after(30)
-    assert "does not run on b" in alarm
+    assert "is not running on b" in alarm
 
 
 def test_a_dead_link_or_gateway_is_left_to_the_heartbeats_alarm(pair: Pair) -> None:
@@ -94,4 +94,4 @@ def test_an_older_partner_owes_messages_but_no_probes(pair: Pair) -> None:
     pair.shown["a"]["silent"] = ["backup0"]
     assert not pair.after(600) and pair.requests <= 10
     pair.shown["a"] |= DEAF
-    assert "from b to a do not arrive" in pair.after(30)[0]
+    assert "do not arrive (from b to a)" in pair.after(30)[0]

@@ -198,7 +198,7 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
 
 
 @pytest.mark.parametrize(("told", "words"), [
-    ({}, "kind is missing"), ({"kind": ["dns"]}, "kind must not"), ({"kind": "dhcp", "port": 67}, "network port"),
+    ({}, "kind is missing"), ({"kind": ["dns"]}, "kind must not"), ({"kind": "dhcp", "port": 67}, "network interface"),
     ({"kind": "dhcp", "runs_on": "both"}, "runs_on"), ({"kind": "dhcp", "ipv6": True}, "DHCPv6"),
     ({"kind": "dhcp", "command": "dnsmasq --test"}, "command"), ({"kind": "dhcp", "moves_role": 1}, "moves_role"),
     *(({"kind": "portal", "ask": ask}, "ask") for ask in ("http://a/", "/a b", ":0/", "/\r\n", None)),

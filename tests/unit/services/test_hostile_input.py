@@ -50,7 +50,7 @@ def test_what_a_program_prints_takes_no_more_than_so_much_memory(tmp_path: Path)
     program = Program(["/bin/sh", "-c", f"yes no good | head -c 9000000; touch {done}; sleep 3600"], str(tmp_path))
     assert within(60, done.exists)
     assert program._output is not None and os.fstat(program._output.fileno()).st_size == subprocesses.MAX_OUTPUT
-    with pytest.raises(CommandFailed, match="not done within"):
+    with pytest.raises(CommandFailed, match="did not finish within"):
         program.succeed(0)
 
 
@@ -63,7 +63,7 @@ def test_of_megabytes_a_short_line_is_told() -> None:
 
 @pytest.mark.parametrize("part", ["\ud800", "a\0b"])
 def test_a_text_that_can_be_no_argument_is_refused_or_fails_in_words(part: str) -> None:
-    with pytest.raises(ConfigError, match="list of texts"):
+    with pytest.raises(ConfigError, match="list of strings"):
         service_from({"name": "x", "run": ["/bin/echo", part]})
     with pytest.raises(CommandFailed, match="cannot be started"):
         Program(["/bin/echo", part], "")
@@ -74,7 +74,7 @@ def test_a_text_that_can_be_no_argument_is_refused_or_fails_in_words(part: str) 
 @pytest.mark.parametrize("unit", [5, ["a.service"], {}, True])
 def test_a_unit_that_is_no_text_is_named(unit: Any) -> None:
     if unit:
-        with pytest.raises(ConfigError, match="unit must be a text"):
+        with pytest.raises(ConfigError, match="unit must be a string"):
             service_from({"name": "x", "unit": unit})
     else:
         with pytest.raises(ConfigError):
@@ -139,12 +139,12 @@ def test_one_that_goes_to_the_background_is_not_there_once_more_each_time(
 def test_a_participant_that_breaks_has_the_others_set_up_once() -> None:
     class Broken(Noting):
         def configure(self, setup: Any) -> None:
-            raise PermissionError(13, "Permission denied")
+            raise PermissionError(13, "permission was denied")
 
     log: list[str] = []
     conductor = Orchestrator([Broken("first", log), Noting("second", log)], lambda *_: None, lambda *_: None)
     for _ in range(2):
-        with pytest.raises(ClusterError, match="Permission denied"):
+        with pytest.raises(ClusterError, match="permission was denied"):
             conductor.configure({"first": {"a": 1}, "second": {"b": 2}})
     assert [line for line in log if "configure" in line] == ["second configure {'b': 2}"]
 
@@ -261,7 +261,7 @@ def test_a_process_that_reads_nothing_any_more_keeps_nobody_waiting() -> None:
     with theirs, suppress(BlockingIOError):
         while True:
             ours.send(b"x" * 1000, socket.MSG_DONTWAIT)
-    with ours, pytest.raises(CommandFailed, match="not done within"):
+    with ours, pytest.raises(CommandFailed, match="did not finish within"):
         runner.call(0, 0.0, None)
 
 
@@ -294,7 +294,7 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
                 hooks.after_active()
             outcome = {one["name"]: one["problem"] for one in hooks.status()["hooks"]}
             assert outcome["forks"] == outcome["prints"] == ""
-            assert "not done within" in outcome["frees"] and "status 1" in outcome["closes"]
+            assert "exceeded its time limit" in outcome["frees"] and "status 1" in outcome["closes"]
             assert "SystemExit" in outcome["exits"] and "status 1" in outcome["odd"]
             assert within(10, lambda: len(processes(f"{tmp_path}:app")) == 1), "only the one that has the app is left"
     finally:
@@ -334,7 +334,7 @@ def test_a_port_with_an_odd_name_keeps_no_address_from_being_known(tmp_path: Pat
             tool.write_text(f"#!/bin/sh\ncat <<'END'\n{said}\nEND\n")
             tool.chmod(0o755)
             if found is None:
-                with pytest.raises(ClusterError, match="cannot be read"):
+                with pytest.raises(ClusterError, match="cannot be parsed"):
                     nftables.own_addresses()
             else:
                 assert [str(one) for one in nftables.own_addresses()] == found
@@ -357,5 +357,5 @@ def test_a_log_without_end_keeps_nobody_waiting(tmp_path: Path) -> None:
     run = Pppd(Connection("fibre", "lo", "hotel", "geheim"), str(program), tmp_path)
     run.start()
     assert within(60, lambda: not run.read())
-    assert run.told.fault == "pppd fills its log without end." and run.code is not None
+    assert run.told.fault == "pppd was killed because it flooded its log." and run.code is not None
     assert len(run._rest) <= pppd.LONGEST_LOG_LINE

@@ -64,18 +64,18 @@ def programs(mark: str) -> list[int]:
     ("stated", "words"),
     [
         ({"run": SLEEP}, "name is missing"),
-        ({"name": "x"}, "how to run it, in one way"),
-        ({"name": "x", "run": SLEEP, "unit": "x.service"}, "how to run it, in one way"),
+        ({"name": "x"}, "exactly one way to run it"),
+        ({"name": "x", "run": SLEEP, "unit": "x.service"}, "exactly one way to run it"),
         ({"name": "x", "run": "sleep 1"}, "run must be a list"),
         ({"name": "x", "run": ["sleep"]}, "absolute path"),
         ({"name": "x", "run": ["/bin/sleep", "a\0b"]}, "run must be a list"),
         ({"name": "x", "start": SLEEP}, "belong together"),
-        ({"name": "x", "unit": "--now x.service"}, "no name of a systemd unit"),
+        ({"name": "x", "unit": "--now x.service"}, "not a valid systemd unit name"),
         ({"name": "x", "run": SLEEP, "runs_on": "passive"}, "runs_on must not be 'passive'"),
         ({"name": "x", "run": SLEEP, "when": "later"}, "when must not be"),
         ({"name": "x", "run": SLEEP, "limit_s": 0}, "limit_s must be"),
         ({"name": "x", "run": SLEEP, "limit_s": float("nan")}, "limit_s must be"),
-        ({"name": "x", "run": SLEEP, "shell": True}, "'shell' is not known"),
+        ({"name": "x", "run": SLEEP, "shell": True}, "unknown field 'shell'"),
         ({"name": "", "run": SLEEP}, "its name must"),
         (["x"], "is not a mapping"),
     ],
@@ -111,7 +111,7 @@ def test_a_statement_survives_its_way_to_the_agent() -> None:
 def test_a_program_that_is_too_slow_is_ended_with_all_that_it_began(tmp_path: Path) -> None:
     program = Program(["/bin/sh", "-c", "sleep 3600 & wait"], str(tmp_path))
     assert within(10, lambda: len(processes(str(tmp_path))) == 2)
-    with pytest.raises(CommandFailed, match="not done within"):
+    with pytest.raises(CommandFailed, match="did not finish within"):
         program.succeed(0)
     assert within(10, lambda: not processes(str(tmp_path)))
 
@@ -181,7 +181,7 @@ def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
         now += 2 ** (again - 1)
         firmware.tick(now)
     [alarm] = firmware.status()["alarms"]
-    assert "ended with status 1" in alarm["text"] and alarm["remedy"]
+    assert "exited with status 1" in alarm["text"] and alarm["remedy"]
 
 
 def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServices, tmp_path: Path) -> None:
@@ -259,7 +259,7 @@ def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_
     with pytest.raises(CommandFailed, match="could not be stopped"):
         firmware.before_passive()
     [alarm] = firmware.status()["alarms"]
-    assert "still runs on the passive gateway" in alarm["text"] and "busy" in alarm["text"]
+    assert "is still running on the passive gateway" in alarm["text"] and "busy" in alarm["text"]
 
 
 # Hooks ------------------------------------------------------------------------------------------------------
@@ -373,7 +373,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         [program] = programs(f"{tmp_path}:app")  # both use the same one
         with pytest.raises(CommandFailed) as caught:
             hooks.after_active()
-        for words in ("ValueError: no good", "status -6", "not done within"):
+        for words in ("ValueError: no good", "status -6", "exceeded its time limit"):
             assert words in caught.value.message
         assert "role='active', reason='because', term=7" in (tmp_path / "notes").read_text()
         assert within(20, lambda: not any(b"sleep" in Path("/proc", str(one), "comm").read_bytes()

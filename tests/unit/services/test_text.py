@@ -22,13 +22,13 @@ def said(**told: Any) -> services_words.ServicesWords:
 @pytest.mark.parametrize(
     ("changes", "kind", "words"),
     [
-        ({}, "ok", "those of the active gateway are known here; 4 now."),
-        ({"active": True}, "ok", "the other gateway is told of each; 17 now."),
-        ({"last_commit": {"took_ms": 5.2, "entries": 4}}, "ok", "Taken over within"),
-        ({"state": "absent"}, "warn", "conntrackd is not installed: they break at a fail-over."),
-        ({"state": "down", "problem": "no such kernel"}, "warn", "conntrackd does not run (no such kernel)"),
-        ({"state": "down"}, "info", "conntrackd is being started."),
-        ({"hears": False}, "info", "waits for messages"),
+        ({}, "ok", "replicated from the active gateway; currently 4."),
+        ({"active": True}, "ok", "replicated to the other gateway; currently 17."),
+        ({"last_commit": {"took_ms": 5.2, "entries": 4}}, "ok", "Taken over in"),
+        ({"state": "absent"}, "warn", "conntrackd is not installed: connections will break at a failover."),
+        ({"state": "down", "problem": "no such kernel"}, "warn", "conntrackd is not running (no such kernel)"),
+        ({"state": "down"}, "info", "conntrackd is starting."),
+        ({"hears": False}, "info", "waiting for messages"),
         ({"problem": "nft: refused"}, "warn", "a step failed: nft: refused"),
     ],
 )
@@ -43,11 +43,11 @@ def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> N
 @pytest.mark.parametrize(
     ("changes", "kind", "words"),
     [
-        ({}, "ok", "updates.example port 443 is reached through the active gateway"),
-        ({"through_peer": False}, "ok", "by this gateway's own way"),
-        ({"state": "unreachable", "problem": "timed out"}, "warn", "port 443 cannot be reached: timed out"),
-        ({"state": "unknown"}, "info", "not known yet"),
-        ({"state": "lending"}, "ok", "the passive gateway reaches the outside through this one"),
+        ({}, "ok", "updates.example port 443 is reachable through the active gateway"),
+        ({"through_peer": False}, "ok", "through this gateway's own uplink"),
+        ({"state": "unreachable", "problem": "timed out"}, "warn", "port 443 is not reachable: timed out"),
+        ({"state": "unknown"}, "info", "not been checked yet"),
+        ({"state": "lending"}, "ok", "the passive gateway reaches the internet through this gateway"),
     ],
 )  # fmt: skip
 def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
