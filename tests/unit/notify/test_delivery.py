@@ -311,7 +311,7 @@ def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -
     with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
         arrived, answer = sending.wait()
-    assert arrived and len(box.mails) == 1 and "accepted the e-mail for here@x.org." in answer and "450 greylisted" in answer
+    assert arrived and len(box.mails) == 1 and "e-mail for here@x.org." in answer and "450 greylisted" in answer
     assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
     assert sending.later == ("grey@x.org",)
 

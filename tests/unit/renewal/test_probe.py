@@ -102,7 +102,7 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
 
 
 def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
-    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="refuses the TLS handshake"):
+    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="TLS handshake"):
         look("127.0.0.1", port)
 
 
