@@ -69,7 +69,8 @@ class AgentAPI(AgentStatus, DataVerbs):
         try:
             ports = [dict(port) for port in checks.ports_from(reply.get("ports"))]
         except ValueError:
-            raise PeerUnavailable("The other gateway's ports cannot be read.", "Are both up to date?") from None
+            raise PeerUnavailable(Sentence("The other gateway's list of interfaces cannot be read."),
+                                  Sentence("Install the same version on both gateways.")) from None
         peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
         return {"ports": ports, "node_name": peer.name if peer else ""}
 
@@ -136,10 +137,10 @@ class AgentAPI(AgentStatus, DataVerbs):
             cluster.become_own_machine()
             wanted = from_dict(filled(settings, None, *self._who(), former_id))
             if [node.node_id for node in wanted.nodes] != [cluster.node_id]:
-                raise ChecksFailed(
-                    [Finding("node_count", "A cluster is created with this gateway alone; the other one joins it.",
-                             "Leave the other gateway out, and let it join with a pairing code.")]
-                )
+                raise ChecksFailed([Finding(
+                    "node_count", Sentence("A cluster is created with this gateway alone."),
+                    Sentence("Leave the other gateway out, and let it join with a pairing code."),
+                )])
             report = self._preflight.run(wanted, None)
             if report.blocking:
                 raise ChecksFailed(report.findings)
@@ -149,7 +150,7 @@ class AgentAPI(AgentStatus, DataVerbs):
                 first = revisions.draft(None, wanted, cluster.node_id, self._config.node_name, wall_time(), key)
                 with cluster.state_lock:
                     cluster.put_in_force(Heads(first), keys=[key], claim=True)
-            self._store.record("created", "info", "A cluster was created on this gateway.")
+            self._store.record("created", "info", Sentence("A cluster was created on this gateway."))
             return {**self._creator.new_code(), "revision": first.number}
 
     def pairing_code(self) -> dict[str, Any]:
@@ -179,7 +180,8 @@ class AgentAPI(AgentStatus, DataVerbs):
             self._rpc.announce("failover")
             return self._hand_over()
         if not self._cluster.has_peer(heads):
-            raise RequestRefused("There is no other gateway in the cluster.", "Let it join with a pairing code.")
+            raise RequestRefused(Sentence("There is no other gateway in the cluster."),
+                                 Sentence("Let it join with a pairing code."))
         self._store.attribution.expect("failover")
         return self._rpc.ask("failover", timeout_s=18.0, repeatable=False)
 
@@ -204,13 +206,13 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     def repair(self) -> dict[str, Any]:
         """An agent that has come up as a member has nothing to repair."""
-        raise RequestRefused("The node store of this gateway is sound: there is nothing to repair.")
+        raise RequestRefused(Sentence("The node store of this gateway is intact. There is nothing to repair."))
 
     def take_over(self, by: str) -> dict[str, Any]:
         """End the wait for a gateway that is not heard but may still serve."""
         by = by.strip()
         if not by:
-            raise RequestRefused("Nobody is named who decides this.", "Say who you are: it is recorded.")
+            raise RequestRefused(Sentence("A name is missing."), Sentence("Enter your name. It is recorded."))
         self._request("take_over", by=by)
         return {"by": by}
 
@@ -235,7 +237,7 @@ class AgentAPI(AgentStatus, DataVerbs):
     def pppoe(self, name: str, connect: bool) -> dict[str, Any]:
         self._cluster.require_heads()
         if self._pppoe is None:
-            raise RequestRefused("Nothing follows the role on this gateway.")
+            raise RequestRefused(Sentence("This gateway runs no PPPoE connections."))
         return self._pppoe.command(name, connect)
 
     def notify_test(self, name: str) -> dict[str, Any]:
@@ -243,7 +245,7 @@ class AgentAPI(AgentStatus, DataVerbs):
 
     def _declared_files(self) -> FilesManager:
         if self._files is None:
-            raise RequestRefused("This gateway declares no files.", "Set HSMX_CLUSTER_FILES.")
+            raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
         return self._files
 
     def files_sync(self) -> dict[str, Any]:
@@ -305,7 +307,7 @@ def _decoded(message: str) -> bytes:
     try:
         return base64.b64decode(message, validate=True)
     except ValueError:
-        raise RequestRefused("The message is not accepted.") from None
+        raise RequestRefused(Sentence("The message is not accepted.")) from None
 
 
 def _encoded(message: bytes) -> str:

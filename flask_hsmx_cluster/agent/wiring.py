@@ -33,6 +33,7 @@ from ..rehearsal.manager import RehearsalManager
 from ..renewal.manager import RenewalManager
 from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
+from ..sentence import Sentence
 from ..services.conntrack_monitor import ConntrackMonitor
 from ..services.manager import ServicesManager
 from ..settings.manager import SettingsManager
@@ -160,7 +161,7 @@ class Agent(ABC):
         except ClusterError as error:
             self._out_of_force = error
             self._store.store_event(  # the alarm is logged instead
-                "apply_failed", "critical", "The cluster settings cannot be put in force.", [error.message]
+                "apply_failed", "critical", Sentence("The cluster settings cannot be applied."), [error.message]
             )
 
     def _get_ready(self) -> None:
@@ -194,7 +195,7 @@ class Agent(ABC):
                 except ClusterError as error:
                     self._out_of_force = error
                     return f"waits: {error.message}"
-                self._store.record("applied", "info", "The cluster settings are in force now.", [])
+                self._store.record("applied", "info", Sentence("The cluster settings were applied."), [])
             self._out_of_force = None
         return "in force"
 
@@ -277,9 +278,9 @@ class Agent(ABC):
         """Block the failback during a renewal, whose steps decide which gateway is active."""
         if not self._has_preferred():
             return "no gateway is preferred"
-        why = "a renewal or an upgrade is under way" if self._renewal.under_way() else ""
+        why = Sentence("a renewal or an upgrade is under way") if self._renewal.under_way() else ""
         self._heartbeat.block_return(why)
-        return why or "nothing speaks against a return"
+        return why or "a failback is allowed"
 
     def _restore_maintenance(self) -> None:
         left_s = min(self._maintenance_left_s(), MAX_MAINTENANCE_S)
