@@ -51,13 +51,13 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
         begin(lab.other(active))
         sheet = ended(active)
         guest.wait_for_reply(time.monotonic())
-        replies = sorted(guest.replies())
-    gaps = [round((then.answered - first.answered) * 1000, 1)
-            for first, then in pairwise(replies) if then.number > first.number + 1]
-    print(f"\nguest, gaps with lost pings: {gaps} ms")
+        times = [reply.answered for reply in guest.replies()]
+    longest = sorted((then - first, first - times[0]) for first, then in pairwise(times))[-3:]
+    print("\nguest's longest gaps:", *(f"{gap_s * 1000:.1f} ms at {at:.1f} s;" for gap_s, at in reversed(longest)))
     for move in sheet["moves"]:
-        print("sheet:", *(f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
-                          for one in move["outages"]))  # fmt: skip
+        print(f"sheet (agent: {move['took_ms']} ms):",
+              *(f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
+                for one in move["outages"]))  # fmt: skip
     assert (sheet["result"], sheet["active"]) == ("passed", active.node_name), sheet
     assert active.role() == "active" and len(sheet["moves"]) == 2
     return sheet

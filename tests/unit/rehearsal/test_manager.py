@@ -139,9 +139,11 @@ def test_it_fails_if_the_role_moves_for_another_reason(stage):
     assert stage.ended()["cause"] == "B lost the active role during the rehearsal." and stage.active() == "A"
 
 
-def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world):
-    stage.begin_and_hold()
-    world.start("A")
+def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world, monkeypatch):
+    monkeypatch.setattr(world.a.service._rehearsals, "_conduct", lambda run: None)
+    world.a.service.rehearsal_begin()
+    world.a.service.failover()
+    world.restart("A")
     stage.tend("A")
     assert stage.service("B").rehearsal_sheet()["cause"] == "The agent of A was restarted during the rehearsal."
     assert stage.active() == "B"
