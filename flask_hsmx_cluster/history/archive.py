@@ -33,6 +33,8 @@ KEPT: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
+#: The latest time that is accepted, s: the year 3000.
+LATEST = 32_503_680_000
 _SCHEMA = """
 BEGIN;
 CREATE TABLE gateway (number INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE);
@@ -43,6 +45,8 @@ CREATE TABLE sample (gateway INTEGER, id INTEGER, at REAL, role TEXT, peer_role 
 PRAGMA user_version = 1;
 COMMIT;
 """
+#: SQLite has no checksums, so a failing disk can change a time unnoticed.
+_SOUND = f"at BETWEEN 0 AND {LATEST}"
 _OF_NODE = "gateway = (SELECT number FROM gateway WHERE node = ?)"
 
 
@@ -119,12 +123,13 @@ class Archive:
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return id and time of a gateway's last row; zeros if it has none."""
-        rows = self._rows(f"SELECT id, at FROM {table} WHERE {_OF_NODE} ORDER BY id DESC LIMIT 1", node)
+        rows = self._rows(f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_SOUND} ORDER BY id DESC LIMIT 1", node)
         return rows[0] if rows else (0, 0.0)
 
     def heads(self) -> list[Head]:
         """Return all events, by gateway and id."""
-        query = "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number ORDER BY number, id"
+        query = ("SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
+                 f"WHERE {_SOUND} ORDER BY gateway, id")  # fmt: skip
         return self._use(lambda db: list(map(Head._make, db.execute(query))))
 
     def bodies(self, heads: Iterable[Head]) -> dict[Head, Json]:
@@ -161,7 +166,7 @@ class Archive:
                           "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step", since, until, step_s)  # fmt: skip
 
     def _samples(self, condition: str, *values: object) -> list[Sample]:
-        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {condition}"
+        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_SOUND} AND {condition}"
         return list(map(Sample._make, self._rows(query, *values)))
 
     def _rows(self, query: str, *values: object) -> list[Any]:

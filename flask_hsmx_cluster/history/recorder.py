@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import deque
@@ -14,8 +15,8 @@ from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
-from ..settings.values import Json, between, max_length, one_of, read
-from .archive import KEPT, Archive, Sample, Table
+from ..settings.values import Json, between, max_length, read
+from .archive import KEPT, LATEST, Archive, Sample, Table
 
 SAMPLE_INTERVAL_S = 60.0
 #: A longer pause between two samples means that the agent did not run, s.
@@ -29,24 +30,22 @@ PAGE_BYTES, PAGE_SAMPLES = 150_000, 1000
 #: Events read from the node store at once; it is locked meanwhile.
 STORE_PAGE = 100
 PEER_TIMEOUT_S = 2.0
-#: The latest time that is accepted, s: the year 3000.
-LATEST = 32_503_680_000
 
 _Id = Annotated[int, between(0, 2**62)]
 _Time = Annotated[float, between(0, LATEST)]
 _Value = Annotated[float, between(0, 2**62)] | None
 _Name = Annotated[str, max_length(128)]
 _Line = Annotated[str, max_length(500)]
-_Role = Annotated[str, max_length(16)]
+_Word = Annotated[str, max_length(16)]
 _Flag = Annotated[int, between(0, 1)]
-_SampleRow = tuple[_Id, _Time, _Role, _Role, _Time | None, _Flag, _Value, _Value, _Value, _Value]
+_SampleRow = tuple[_Id, _Time, _Word, _Word, _Time | None, _Flag, _Value, _Value, _Value, _Value]
 
 
 class _Event(TypedDict):
     id: _Id
     at: _Name
     kind: _Name
-    severity: Annotated[str, one_of("info", "warning", "critical")]
+    severity: _Word
     text: _Line
     evidence: Annotated[list[_Line], max_length(20)]
     node: _Name
@@ -116,10 +115,10 @@ class Recorder:
         at = max([at, *(one for one in times if one < self._started)])
         if self._cluster.heads() is not None:
             booted = boot_time_s() < time.time() - at
+            minutes = max(1, math.ceil((self._started - at) / 60))
             self._cluster.store.record(
                 "started", "info", Sentence("The gateway has booted") if booted else Sentence("The agent has started"),
-                [Sentence("the last record before the start is %(seconds)s s old",
-                          seconds=f"{max(0.0, self._started - at):.0f}")],
+                [Sentence("the agent had not run for up to %(minutes)s min", minutes=minutes)],
             )  # fmt: skip
         return number, at
 
@@ -175,7 +174,8 @@ class Recorder:
         for table in KEPT:
             if 0 < page["newest"][table] < after[table]:
                 self._archive.rewind(table, node, page["newest"][table])
-        return all(self._archive.newest(table, node)[0] >= page["newest"][table] for table in KEPT)
+        reached = {table: self._archive.newest(table, node)[0] for table in KEPT}
+        return reached == after or all(reached[table] >= page["newest"][table] for table in KEPT)
 
     def _answer(self, _sender: str, arguments: Json) -> Json:
         received, node = time.time(), self._cluster.node_id
@@ -198,11 +198,13 @@ def _values(seen: Json) -> tuple[float | None, float | None, int | None, int | N
     """Return round trip and loss of the worst path, and the replication's figures, which the active gateway has."""
     paths = [path for path in seen["paths"] if path["state"] != "unknown"]
     follower = seen["data"]["follower"] or {}
+    lag, kept = (None if follower.get(key) is None else max(0, follower[key]) for key in ("lag_bytes", "kept_bytes"))
     return (
         max((path["rtt_ms"] for path in paths if path["state"] == "up" and path["rtt_ms"] is not None), default=None),
         max((path["loss_percent"] if path["state"] == "up" else 100.0 for path in paths), default=None),
-        *(None if follower.get(key) is None else max(0, follower[key]) for key in ("lag_bytes", "kept_bytes")),
-    )  # type: ignore[return-value]
+        lag,
+        kept,
+    )
 
 
 def _seconds(at: str) -> float:

@@ -34,7 +34,7 @@ def title(incident: Json) -> str:
         return _("%(name)s took over", name=incident["node"])
     if incident["failover"]:
         return _("%(name)s became passive", name=incident["node"])
-    return event_kind(incident["kind"])
+    return event_title(incident)
 
 
 def reason(incident: Json) -> str:
@@ -158,8 +158,8 @@ def _alarm_subject(key: str) -> str:
         return _(_ALARMS[key])
     subject, _underscore, name = key.partition("_")
     about = {
-        "path": _("heartbeats over %(name)s", name=link_name(name)),
-        "loss": _("loss on %(name)s", name=link_name(name)),
+        "path": _("no heartbeats (%(name)s)", name=link_name(name)),
+        "loss": _("heartbeat loss (%(name)s)", name=link_name(name)),
         "carrier": _("no link on %(name)s", name=name),
         "unseen": _("virtual IP on %(name)s", name=name),
         "conflict": _("address conflict on %(name)s", name=name),
@@ -218,6 +218,10 @@ _KINDS = {
     "restart": Sentence("Agent restart"), "restart_refused": Sentence("Agent restart refused"),
     "store_repaired": Sentence("Node store reset"), "renewal_begun": Sentence("Renewal started"),
     "renewal_ended": Sentence("Renewal ended"),
+    "arbiter": Sentence("Arbiter"), "rehearsal_begun": Sentence("Rehearsal started"),
+    "rehearsal_passed": Sentence("Rehearsal passed"), "rehearsal_failed": Sentence("Rehearsal failed"),
+    "rehearsal_stopped": Sentence("Rehearsal stopped"), "rehearsal_dismissed": Sentence("Rehearsal alarm dismissed"),
+    "rehearsal_window": Sentence("Rehearsal window changed"),
 }  # fmt: skip
 _ALARMS = {
     "peer": Sentence("other gateway not heard"), "clone": Sentence("cloned gateway"),

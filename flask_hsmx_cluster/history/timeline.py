@@ -25,7 +25,7 @@ HANDOVER_S = 1.0
 #: A gateway that has taken over from a dead one records the loss within this time, s.
 LOST_S = 10.0
 #: Most marks on a strip, so that each one can be tapped.
-MAX_MARKS = 24
+MAX_MARKS = 16
 #: A lane with more periods than this omits those too short to be seen.
 MAX_PERIODS = 500
 _RANKS = {"info": 0, "warning": 1, "critical": 2}
@@ -226,13 +226,13 @@ def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]
 def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
     """Return the events around an incident, and around the end of each of its alarms, which may be hours later."""
     windows = [(incident.at, incident.events[-1].at)]
-    raised = {(event.node, event.kind) for event in incident.events if event.kind.startswith("alarm_")}
+    raised = {(event.node, event.kind): event.id for event in incident.events if event.kind.startswith("alarm_")}
     for event in events[bisect_right(events, incident.at, key=_AT) :]:
         if not raised:
             break
-        if (event.node, event.kind) in raised and (event.severity == "info" or event.at > windows[0][1]):
-            raised.remove((event.node, event.kind))
-            if event.severity == "info":
+        if event.id > raised.get((event.node, event.kind), event.id):
+            del raised[event.node, event.kind]
+            if event.severity == "info":  # else a restarted agent has raised it again, and no end is recorded
                 windows.append((event.at, event.at))
     shown = {index for since, until in windows for index in range(
         bisect_left(events, since - CONTEXT_S, key=_AT), bisect_right(events, until + CONTEXT_S, key=_AT))}  # fmt: skip

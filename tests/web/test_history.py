@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import re
 from collections.abc import Callable, Iterator
@@ -50,7 +49,7 @@ def plain(html: str) -> str:
 def test_the_status_page_says_why_the_role_moved_and_links_the_incident(client: Any, pair: Pair) -> None:
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     page = client.get(f"{PREFIX}/").text
-    assert "B took over. Reason: A is gone: silent on all paths for 131 ms. Outage: 164 ms." in plain(page)
+    assert "B took over. Outage: 164 ms. Reason: A is gone: silent on all paths for 131 ms." in plain(page)
     assert all(f"hsmx-bar-{state}" in page for state in ("active", "passive", "off"))
     [link] = re.findall(r'class="hsmx-mark [^"]*" href="([^"]+)"', page)
     incident = plain(client.get(link).text)
@@ -74,11 +73,11 @@ def test_an_unchanged_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
     assert client.get(f"{PREFIX}/history/strip", headers=known).status_code == 200
 
 
-@pytest.mark.parametrize("query", ["", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30])
-def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: Any, pair: Pair, query: str) -> None:
-    page = client.get(f"{PREFIX}/history{query}").text
-    assert page.count('class="hsmx-mean" d="M') == 4
-    assert all(told in plain(page) for told in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B"))
+def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: Any, pair: Pair) -> None:
+    for query in ("", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30):
+        page = client.get(f"{PREFIX}/history{query}").text
+        assert page.count('class="hsmx-mean" d="M') == 4
+        assert all(told in plain(page) for told in ("B took over", "Latest0.4 ms", "Highest100 %", "Average512 B"))
 
 
 def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) -> None:
@@ -120,7 +119,7 @@ def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp
 
 def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/events").text
-    for told in ("Event 120", "10.0.0.100 silent on lan0", "before=71", "Became active", "Alarm: heartbeats over",
+    for told in ("Event 120", "10.0.0.100 silent on lan0", "before=71", "Became active", "Alarm: no heartbeats",
                  "Of a later version"):
         assert told in page
     assert "alarm_path" not in page and "of_a_later_version" not in page
@@ -129,15 +128,11 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
 
 
 def test_every_kind_of_event_has_a_title() -> None:
-    kinds = set()
-    for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Call) and len(node.args) > 2 and isinstance(first := node.args[0], ast.Constant):
-                called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "_record", "store_event", "note", "DataEvent"):
-                    kinds.add(first.value)
+    recorded = re.compile(r'(?:record|store_event|note|DataEvent)\(\s*"(\w+)",')
+    package = Path(flask_hsmx_cluster.__file__).parent
+    kinds = {kind for path in package.rglob("*.py") for kind in recorded.findall(path.read_text())}
     assert {"active", "peer_lost", "clone", "left", "mended", "verify_differs", "replaced"} <= kinds
-    assert not kinds - text._KINDS.keys()
+    assert sorted(kinds - text._KINDS.keys()) == []
     assert text.event_kind("alarm_conflict_br_lan0") == "Alarm: address conflict on br_lan0"
     assert text.event_kind("alarm_peer_apply_stopped") == "Alarm: other gateway, changes that cannot be applied"
     assert text.event_kind("") == text.event_kind("_") == "Event"

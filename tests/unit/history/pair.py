@@ -84,6 +84,7 @@ class Pair:
         self._hear("A")
         self.record("B", "peer_back", "info", "A is heard again on sync")
         self.record("B", "alarm_peer", "info", "Over: A is not heard on any path.")
+        self.now += 1
 
     def _deliver(self, to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
         assert to not in self.dead, "a dead gateway was asked"
