@@ -9,13 +9,13 @@ from pathlib import Path
 
 from tests.simulation.source import digest
 
-from . import chaos, data, failover, files, fuzz, guests, network, simulation
+from . import chaos, data, failover, files, fuzz, guests, history, network, pages, simulation
 from .pairs import Former
 from .results import Results
 
 BENCHES = {
     "failover": failover, "data": data, "network": network, "files": files, "simulation": simulation, "chaos": chaos,
-    "fuzz": fuzz, "guests": guests,
+    "fuzz": fuzz, "guests": guests, "history": history, "pages": pages,
 }  # fmt: skip
 
 
