@@ -205,7 +205,7 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
             yield Finding("column_missing",
                           Sentence("The table %(name)s lacks these declared columns: %(missing)s.", name=table.name,
                                    missing=", ".join(missing)),
-                          Sentence("Run the firmware's migration on this gateway (for example: flask db upgrade)."))
+                          Sentence("Run the firmware's migration (for example: flask db upgrade)."))
 
 
 # Disk space --------------------------------------------------------------------------------------------------------

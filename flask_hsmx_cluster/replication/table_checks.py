@@ -209,7 +209,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
 
 def _missing(connection: Connection, schema: str, name: str) -> Finding:
     text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
-    remedy = Sentence("Run the firmware's migration on this gateway (for example: flask db upgrade).")
+    remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
     if others := list(search_path.namesakes(connection, [name]).get(name, ())):
         schemas = ", ".join(others[:MAX_NAMES_SHOWN])
         text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])

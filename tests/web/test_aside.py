@@ -46,7 +46,7 @@ def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, 
 def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgent) -> None:
     name = f"hsmx_cluster_aside{FORMER}"
     page = shown(client, f"{PAGE}/delete?node={PEER_ID}&name={name}")
-    assert "cannot be brought back" in page and "60 tables" in page and "on gateway-b" in page
+    assert "cannot be undone" in page and "60 tables" in page and "on gateway-b" in page
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name})
     assert "Tick this" in answer.text and len(kept.aside[PEER_ID]) == 2
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})

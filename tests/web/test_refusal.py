@@ -57,7 +57,7 @@ def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> N
     stands_by(agent)
     answer = host(app, refused()).post("/voucher", data={"count": 5})
     assert answer.status_code == 409 and answer.headers["Cache-Control"] == "no-store"
-    assert "This gateway stands by" in answer.text and "Nothing was saved" in answer.text
+    assert "This gateway is passive" in answer.text and "Nothing was saved" in answer.text
     assert 'href="http://10.0.0.100/"' in answer.text and 'href="http://[2001:db8::5]/"' in answer.text
     assert "/network/cluster/static/cluster.css" in answer.text and "UPDATE voucher" not in answer.text
 
@@ -85,7 +85,7 @@ def test_the_host_hears_of_a_refused_write(app: Flask, agent: FakeAgent) -> None
 
 def test_without_the_agent_it_is_said_without_a_link(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
-    assert answer.status_code == 409 and "This gateway stands by" in answer.text and "http://" not in answer.text
+    assert answer.status_code == 409 and "This gateway is passive" in answer.text and "http://" not in answer.text
 
 
 def test_on_the_active_gateway_nobody_is_sent_elsewhere(app: Flask, formed: FakeAgent) -> None:

@@ -45,11 +45,11 @@ def states(agent: FakeAgent) -> list[str]:
 
 def test_it_says_what_it_will_do_first(client: Any, waiting: FakeAgent) -> None:
     page = shown(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
-    assert "Discard 2 changes?" in page and "voucher 8841 created" in page and "written on gateway-b" in page
+    assert "Discard 2 changes?" in page and "voucher 8841 created" in page and "Written on gateway-b" in page
     assert not swept(waiting)
     answer = client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": ["1", "2"], "upto": "0"})
     assert answer.status_code == 303 and states(waiting) == ["discarded", "discarded", "kept"]
-    assert "2 changes discarded." in shown(client, answer.location)
+    assert "2 changes were discarded." in shown(client, answer.location)
 
 
 def test_all_of_a_table_or_a_rejoin_and_none_that_was_not_there_yet(client: Any, waiting: FakeAgent) -> None:
@@ -161,7 +161,7 @@ def test_rest(client: Any, waiting: FakeAgent) -> None:
 def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
     found = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
     assert "Discard 2 changes?" in found.stderr and not swept(waiting), "nobody has said yes"
-    assert "2 changes discarded." in run(
+    assert "2 changes were discarded." in run(
         "database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
     assert swept(waiting)[-1] == {"action": "discard", "upto": 3, "node": PEER_ID, "table": "public.voucher",
                                   "batch": ""}
@@ -184,7 +184,7 @@ def test_the_command_line_waits_and_shows_how_far_it_is(
     after = iter([{}, {"under_way": False, "done": 120000}])
     monkeypatch.setattr(waiting, "verb_swept", lambda node: waiting.swept | next(after))
     found = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
-    assert found.stderr.count("30,000 of 120,000") == 2 and "120,000 changes discarded." in found.output
+    assert found.stderr.count("30,000 of 120,000") == 2 and "120,000 changes were discarded." in found.output
 
 
 def test_a_gateway_that_is_away(run: Any, client: Any, waiting: FakeAgent) -> None:

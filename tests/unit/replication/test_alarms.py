@@ -167,7 +167,7 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
 
 def test_all_in_order_is_no_alarm(gateway: Gateway) -> None:
     gateway.tend(10)
-    assert gateway.side.check() == "in order" and gateway.side.compare() == "compared"
+    assert gateway.side.check() == "OK" and gateway.side.compare() == "OK"
     gateway.tend()
     assert gateway.alarms() == {} and gateway.recorded == []
 
@@ -185,7 +185,7 @@ def test_a_stopped_worker_is_looked_into_at_once_and_told_with_its_reason(gatewa
     gateway.link.streams = [stream(12)]
     gateway.tend()
     alarm = gateway.alarms()["apply_stopped"]
-    assert "no column colour" in alarm["text"] and "PostgreSQL says: logical replication" in alarm["text"]
+    assert "no column colour" in alarm["text"] and "PostgreSQL reports: logical replication" in alarm["text"]
     assert alarm["remedy"] == MISSING["remedy"]
     gateway.link.checks |= {"findings": []}
     gateway.tend(int(CALM_S) + 1)
@@ -225,7 +225,7 @@ def test_findings_of_one_kind_are_one_alarm(gateway: Gateway) -> None:
         {"key": "table_identity", "text": f"{name} has no key.", "remedy": "Add one.", "blocking": blocking}
         for name, blocking in (("a", False), ("b", True))
     ]
-    assert gateway.side.check() == "2 findings"
+    assert gateway.side.check() == "findings: 2"
     gateway.tend()
     alarm = gateway.alarms()["table_identity"]
     assert alarm["text"] == "gw-b: a has no key. Similar findings: 1." and alarm["severity"] == "critical"
@@ -284,7 +284,7 @@ def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gat
     gateway.told["alarms"] = [told]
     gateway.side.compare()
     gateway.tend()
-    assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a tells: It fell behind."
+    assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
     assert gateway.handlers["data_facts"]("", {})["alarms"] == []
     gateway.told = {}
     gateway.now += FACTS_INTERVAL_S
@@ -303,7 +303,7 @@ def test_an_alarm_is_told_to_the_other_gateway_at_once_and_once(gateway: Gateway
     assert [alarm["key"] for alarm in told] == [MISSING["key"]]
     gateway.handlers["data_alarms"]("", {"alarms": told})
     gateway.tend()
-    assert "gw-a tells:" in gateway.alarms()[f"peer_{MISSING['key']}"]["text"]
+    assert "gw-a reports:" in gateway.alarms()[f"peer_{MISSING['key']}"]["text"]
     with pytest.raises(RequestRefused):
         gateway.handlers["data_alarms"]("", {"alarms": 7})
 

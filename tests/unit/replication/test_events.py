@@ -33,7 +33,7 @@ def test_a_first_copy_has_a_beginning_and_an_end() -> None:
     assert kinds(look(), look({"step": "begins", "under_way": True})) == []
     assert kinds(look(), copying) == ["copy_begun"]
     (done,) = between(copying, look({"done": 1000, "total": 1000}))
-    assert (done.kind, done.evidence) == ("copy_done", ("1,000 rows",))
+    assert (done.kind, done.evidence) == ("copy_done", ("Rows: 1,000",))
 
 
 def test_a_copy_that_was_over_between_two_looks_is_told_all_the_same() -> None:
@@ -50,7 +50,7 @@ def test_a_copy_that_was_interrupted_is_not_done() -> None:
 
 def test_a_rejoin_is_told_with_its_figures() -> None:
     (one,) = between(look({"step": "rejoins", "under_way": True}), look({"rejoined": REJOINED}))
-    assert one.kind == "rejoined" and one.text == "This gateway replicates from gw-b again, after 2.4 s"
+    assert one.kind == "rejoined" and one.text == "This gateway replicates from gw-b again after a resync of 2.4 s"
     assert one.evidence == (
         "Rows moved to quarantine: 3", "Rows fetched from the other gateway: 1,200", "the slot was lost"
     )  # fmt: skip
@@ -58,7 +58,7 @@ def test_a_rejoin_is_told_with_its_figures() -> None:
 
 def test_what_goes_to_quarantine_is_counted_what_leaves_it_is_not() -> None:
     (one,) = between(look(quarantined=2, kept_last=7), look(quarantined=3, kept_last=8))
-    assert one.text.startswith("1 change that gw-b never had") and one.severity == "warning"
+    assert one.text.endswith("quarantine on this gateway: 1") and one.severity == "warning"
     assert kinds(look(quarantined=3), look(quarantined=0)) == []
     assert kinds(look(quarantined=3, kept_last=8), look(quarantined=9, kept_last=8)) == [], "these were taken back"
 

@@ -160,9 +160,9 @@ def test_what_prepare_would_change_refuses_the_creation(world: World, databases:
     "key", ["database_version", "database_setting", "table_missing", "table_identity", "table_trigger"]
 )
 def test_what_one_database_lacks_refuses_the_join(world: World, databases: dict[str, Database], key: str) -> None:
-    databases["B"].findings = [Finding(key, "It is not as it has to be.", "Mend it on this gateway.")]
+    databases["B"].findings = [Finding(key, "It is not as it has to be.", "Fix it.")]
     (found,) = findings_of_join(world)
-    assert (found.key, found.text, found.remedy) == (key, "B: It is not as it has to be.", "Mend it on B.")
+    assert (found.key, found.text, found.remedy) == (key, "B: It is not as it has to be.", "On B: Fix it.")
 
 
 def test_what_the_creators_database_lacks_by_now_refuses_the_join(
@@ -209,7 +209,7 @@ def test_the_reason_of_a_refusal_is_what_blocks_and_not_a_warning(
     with pytest.raises(ChecksFailed) as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert refused.value.message == "Refused, nothing was changed: B: voucher does not exist."
-    assert refused.value.remedy == "Migrate."
+    assert refused.value.remedy == "On B: Migrate."
     assert [one.blocking for one in refused.value.findings] == [True, False, False]
 
 
@@ -278,7 +278,7 @@ def test_database_unreachable_in_either_direction(world: World, monkeypatch: pyt
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "refused" if route.local == blind else "")
     found = findings_of_join(world)
     assert blocking(found) == {"database_unreachable"}
-    assert found[0].remedy.startswith(f"Let {blind} reach TCP port 5432")
+    assert found[0].remedy.startswith(f"Allow {blind} to reach TCP port 5432")
 
 
 @contextmanager

@@ -148,7 +148,7 @@ def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_t
         jobs["replication: set-up"][1]()
         assert link.asked == ["stand_by"]
         heartbeat.own_ports = cards
-        assert jobs["put settings in force"][1]() == "OK"
+        assert jobs["put settings in force"][1]() == "in force"
         assert link.asked[1] == "configure" and "forget" not in link.asked
         world.close()
 

@@ -240,7 +240,7 @@ def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
     admin.ask_peer()
     assert [(one["name"], one["waiting"]) for one in admin.quarantine_status()] == [("gw-a", 0), ("gw-b", 2)]
     ((key, severity, text, remedy),) = admin.alarms()
-    assert severity == "warning" and text.startswith("2 changes that gw-b wrote") and remedy and B[:8] in key
+    assert severity == "warning" and text.startswith("Changes in quarantine on gw-b: 2.") and remedy and B[:8] in key
     two.wire.cut = True
     assert admin.ask_peer().startswith("not known") and admin.alarms(), "what was seen last may be so still"
 

@@ -19,6 +19,6 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     looks = [{"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
              for each in ({}, {"ended_at": "2030", "result": told})]
     (found,) = news(looks[0], looks[1], "gw-b")
-    assert len(found.evidence) == 21 and found.evidence[-1] == "and 280 more tables"
+    assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
     assert found.evidence[-2] == "public.t19: 1,000 rows" and sum(map(len, found.evidence)) < 10_000
     assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])
