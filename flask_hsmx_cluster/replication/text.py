@@ -26,6 +26,7 @@ class DataWords:
     :param total: 0 while it is not known.
     :param facts: further details, as label and value.
     :param more: further progress figures: tables, bytes, time.
+    :param age_s: a duration in ``text`` that counts up on the page; ``left_s``: one that counts down.
     """
 
     kind: Literal["ok", "warn", "bad", "info"]
@@ -35,6 +36,8 @@ class DataWords:
     total: int = 0
     facts: tuple[tuple[str, str], ...] = ()
     more: tuple[str, ...] = ()
+    age_s: float | None = None
+    left_s: float | None = None
 
     @property
     def sign(self) -> str:
@@ -90,7 +93,8 @@ def _stale(stale: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
     else:
         wait = _("It takes over in %(time)s.", time=words.duration(stale["left_s"]))
         remedy = _("Switch %(peer)s on if you can, so that no data is missing.", peer=peer)
-    return DataWords("bad", " ".join((_("This gateway has started alone."), age, wait)), remedy, facts=facts)
+    return DataWords("bad", " ".join((_("This gateway has started alone."), age, wait)), remedy, facts=facts,
+                     left_s=stale["left_s"])
 
 
 def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWords:
@@ -113,7 +117,7 @@ def _active(status: dict[str, Any], data: dict[str, Any], peer: str) -> DataWord
         text = _("Writes are currently confirmed by this gateway only.")
         return DataWords("warn", f"{text}{slowed}", facts=facts)
     text = _("For %(time)s, writes have been confirmed by this gateway only.", time=words.duration(since))
-    return DataWords("bad", f"{text}{slowed}", _at_risk(peer), facts=facts)
+    return DataWords("bad", f"{text}{slowed}", _at_risk(peer), facts=facts, age_s=since)
 
 
 def _at_risk(peer: str) -> str:

@@ -54,7 +54,12 @@ STATES: dict[str, tuple[str, Any, str, str]] = {
 def shown(client: Any) -> str:
     """Return the part of the page that shows the data, renewed as the script does it."""
     part: str = client.get(PREFIX + "/status.json?parts=1").json["parts"]["data"]
-    return unescape(part)
+    return plain(part)
+
+
+def plain(html: str) -> str:
+    """Return a page without the markup around durations that count in the browser."""
+    return unescape(re.sub(r'<span data-(?:age|left)="[^"]*">(.*?)</span>', r"\1", html))
 
 
 def scene(agent: FakeAgent, role: str, data: Any) -> None:
@@ -69,7 +74,7 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, formed: FakeAgent, st
     scene(formed, role, data)
     part = shown(client)
     assert text in part and f"hsmx-message hsmx-{kind}" in part and f">{SIGNS[kind]}</span>" in part
-    assert text in unescape(client.get(PREFIX + "/").text)
+    assert text in plain(client.get(PREFIX + "/").text)
     if kind == "bad":
         assert describe(formed.verb_status()).remedy in part  # type: ignore[union-attr]
     for other in {one[3] for one in STATES.values()} - {text}:

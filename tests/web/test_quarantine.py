@@ -43,7 +43,7 @@ def made(agent: FakeAgent) -> list[dict[str, Any]]:
 
 def test_it_opens_where_something_waits_and_names_both_gateways(client: Any, waiting: FakeAgent) -> None:
     page = shown(client)
-    assert "On gateway-a" in page and "On gateway-b" in page
+    assert ">gateway-a\n" in page and ">gateway-b\n" in page
     assert "voucher 8841 created" in page and "public.voucher" in page
     assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
     assert "The quarantine on gateway-a is empty." in shown(client, f"{PAGE}?node={OWN_ID}")
@@ -93,7 +93,7 @@ def test_what_lies_on_a_gateway_that_is_away_is_said_to_be_unknown(client: Any, 
     waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     page = shown(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
-    assert "On gateway-a" in page
+    assert ">gateway-a\n" in page
 
 
 def test_without_shared_data_there_is_a_sentence(client: Any, formed: FakeAgent) -> None:

@@ -98,7 +98,7 @@ def test_then_the_code_is_shown(client: Any, bereft: FakeAgent) -> None:
 
 
 def test_while_it_is_heard_it_is_refused(client: Any, formed: FakeAgent) -> None:
-    assert "it would be refused now" in shown(client, PREFIX + "/replace")
+    assert "cannot be replaced now" in shown(client, PREFIX + "/replace")
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 409 and "is not dead" in answer.text
 
