@@ -40,7 +40,7 @@ def test_what_is_kept_since_when_how_large_and_how_to_look_into_it(client: Any, 
     assert "Date unknown" in page and "and 58 more" in page
     assert """sudo -u postgres psql 'hsmx' -c 'TABLE "hsmx_cluster_aside"."public.voucher"'""" in page
     assert "pg_dump --schema='hsmx_cluster_aside_20290102030405' 'hsmx' > aside.sql" in page
-    assert f'href="/network/cluster/aside?node={PEER_ID}"' in shown(client, f"{PREFIX}/quarantine?node={PEER_ID}")
+    assert 'href="/network/cluster/aside"' in shown(client, f"{PREFIX}/quarantine?node={PEER_ID}")
 
 
 def test_deleting_says_what_is_lost_and_needs_a_tick(client: Any, kept: FakeAgent) -> None:

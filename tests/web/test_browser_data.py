@@ -100,6 +100,6 @@ def test_rows_are_chosen_and_discarded_by_keyboard(page: Any, formed: FakeAgent)
     page.get_by_text("Discard 1 change?").wait_for()
     page.get_by_role("button", name="Discard", exact=True).focus()
     page.keyboard.press("Enter")
-    page.get_by_text("1 change discarded.").wait_for()
+    page.get_by_text("1 change was discarded.").wait_for()
     assert [row["state"] for row in formed.quarantine[PEER_ID]] == ["discarded", "kept"]
     assert page.complaints == []

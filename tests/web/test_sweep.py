@@ -165,7 +165,7 @@ def test_many_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
         "database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
     assert swept(waiting)[-1] == {"action": "discard", "upto": 3, "node": PEER_ID, "table": "public.voucher",
                                   "batch": ""}
-    assert "1 change taken back." in run("database", "restore", "2", "--on", "gateway-b").output
+    assert "1 change was restored." in run("database", "restore", "2", "--on", "gateway-b").output
     waiting.conflict_of[2] = conflict_of()
     found = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
     assert "1 change was applied again. 1 change has a conflict" in found.output

@@ -288,7 +288,7 @@ def test_what_troubles_the_other_gateway_is_shown_here_too_but_not_sent_back(gat
     assert gateway.handlers["data_facts"]("", {})["alarms"] == []
     gateway.told = {}
     gateway.now += FACTS_INTERVAL_S
-    assert gateway.side.compare() == "not yet: It did not answer."
+    assert gateway.side.compare() == "It did not answer."
     gateway.tend()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"
 

@@ -242,7 +242,7 @@ def test_both_counts_are_shown_and_alarmed(two: Two) -> None:
     ((key, severity, text, remedy),) = admin.alarms()
     assert severity == "warning" and text.startswith("Changes in quarantine on gw-b: 2.") and remedy and B[:8] in key
     two.wire.cut = True
-    assert admin.ask_peer().startswith("not known") and admin.alarms(), "what was seen last may be so still"
+    assert "does not answer" in admin.ask_peer() and admin.alarms(), "what was seen last may be so still"
 
 
 @pytest.mark.parametrize(

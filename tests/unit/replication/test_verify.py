@@ -20,5 +20,5 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
              for each in ({}, {"ended_at": "2030", "result": told})]
     (found,) = news(looks[0], looks[1], "gw-b")
     assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
-    assert found.evidence[-2] == "public.t19: 1,000 rows" and sum(map(len, found.evidence)) < 10_000
+    assert found.evidence[-2] == "public.t19: rows that differ: 1,000" and sum(map(len, found.evidence)) < 10_000
     assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])
