@@ -77,7 +77,7 @@ def test_more_on_the_passive_is_said_and_followed(gateways: TwoGateways) -> None
 
 def test_less_on_the_passive_is_refused_with_the_remedy(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
-    with pytest.raises(SchemaMismatch, match="no column colour on gw-b; gw-a has") as refused:
+    with pytest.raises(SchemaMismatch, match="no column colour on gw-b, but it does on gw-a") as refused:
         require_same(gateways)
     assert "migration on gw-b" in refused.value.remedy
     gateways.b.execute("DROP TABLE log")

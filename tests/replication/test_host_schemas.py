@@ -409,7 +409,7 @@ def test_tables_that_nothing_names_are_told(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
         (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
-    assert "names public.radacct:" in some.text and not some.blocking and none.blocking
+    assert "replicated: public.radacct." in some.text and not some.blocking and none.blocking
 
 
 def test_a_constraint_is_the_same_after_a_dump_was_restored(host: Host) -> None:

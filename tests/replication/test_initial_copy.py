@@ -137,7 +137,7 @@ def test_what_was_interrupted_is_begun_again(
         with pytest.raises((OSError, psycopg.Error, DatabaseFailure)):
             copy(two)
     two.b.restart()
-    with pytest.raises(DatabaseFailure, match="not complete"):
+    with pytest.raises(DatabaseFailure, match="did not finish"):
         two.promote(two.b, two.a)
     copy(two)
     alike(two)

@@ -131,7 +131,7 @@ def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
         connection.execute("DROP SCHEMA t CASCADE")
     found = sorted((finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4]) for finding in findings
                    if finding.key != "table_missing")
-    assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched's")]
+    assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
         "The shared table t.absent does not exist."]

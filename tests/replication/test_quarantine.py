@@ -184,9 +184,9 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
     fetched = []
 
     class Noted(QuarantinedRow):
-        def __init__(self, *values: object) -> None:
-            fetched.append(values[0])
-            super().__init__(*values)  # type: ignore[arg-type]
+        def __init__(self, *values: object, **labelled: object) -> None:
+            fetched.extend(values[:1])
+            super().__init__(*values, **labelled)  # type: ignore[arg-type]
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
     page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
@@ -195,7 +195,7 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(
     seen, after = 1, page["after"]
     while after is not None:
         page = quarantine_view.page(
-            two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), names={}
+            two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
         seen, after = seen + len(page["rows"]), page["after"]
     assert seen == 60
@@ -248,9 +248,9 @@ def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
 def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
     (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
     row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"}, two.scope)
-    assert row["text"].startswith("voucher 201 created ") and row["text"].endswith("on gw-a")
+    assert row["text"].startswith("voucher lost created ") and row["text"].endswith("on gw-a")
     assert not row["shortened"] and len(row["new_row"]["photo"]) == 50000
-    with pytest.raises(RequestRefused, match="no row"):
+    with pytest.raises(RequestRefused, match="no change"):
         quarantine_view.single(two.a.connection, kept.id + 1000, {}, two.scope)
 
 
@@ -275,7 +275,7 @@ def test_everything_again_in_order_gives_what_was_lost(two: TwoGateways) -> None
     rest, swaps = [row for row in kept if row.table_name != "room"], [row for row in kept if row.table_name == "room"]
     for row in rest:
         again(two, row)
-        with pytest.raises(RequestRefused, match="reapplied already"):
+        with pytest.raises(RequestRefused, match="already been applied"):
             again(two, row)
     for row in swaps:
         again(two, row)

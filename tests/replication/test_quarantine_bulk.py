@@ -80,7 +80,7 @@ def test_what_does_not_fit_is_left_and_said_and_nothing_is_overwritten(two: TwoG
     found = work.do("reapply")
     assert (found["done"], found["unfit"], found["stopped"]) == (3, 3, False)
     assert {one["kind"]: one["rows"] for one in found["reasons"]} == {"changed": 1, "unique": 1, "refused": 1}
-    assert any("voucher 1 was also changed on the active gateway" in one["example"] for one in found["reasons"])
+    assert any("voucher code1 was also changed on the active gateway" in one["example"] for one in found["reasons"])
     assert work.states() == {"kept": 3, "reapplied": 3}
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (999,)]
 

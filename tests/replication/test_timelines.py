@@ -136,7 +136,7 @@ def test_a_log_that_has_grown_past_what_was_received_hides_nothing(two: TwoGatew
     timelines.number(two.a.connection, two.a.id)  # as its replicator does before anybody may write
     (position,) = (each.origin_lsn for each in subscriptions.streams(two.b.connection) if each.name == SUBSCRIPTION)
     grow_past(two.a, position)
-    assert "begun anew" in went_back(two.a.connection, two.a.id, position, two.b.connection)
+    assert "it restarted at" in went_back(two.a.connection, two.a.id, position, two.b.connection)
     flush_control_of_b(two)._run()
     assert not any(stream.enabled for stream in subscriptions.streams(two.b.connection))
     fork = two.promote(two.a, two.b)
