@@ -66,4 +66,4 @@ def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Fl
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
     assert ("files_sync", {}) in formed.calls
     said = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
-    assert "300 deletions are done now" in said.output, said.output
+    assert "Deletions approved: 300" in said.output, said.output

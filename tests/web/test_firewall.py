@@ -45,7 +45,7 @@ def test_a_port_of_ones_own_keeps_its_purpose(client: FlaskClient, formed: FakeA
     formed.peer_firmware, formed.file_ports = "5.2.02", {"ssh": 2222, "rsync": 8730}
     text = client.get(PAGE).text
     assert "TCP port 8730 before firmware 5.2.03, and TCP port 2222 from then on" in text
-    rows = re.findall(r"(\d+)/tcp</span></th><td><code>[^<]*</code></td><td>(Files[^<]*)<", text)
+    rows = re.findall(r"(\d+)/tcp</span></th><td[^>]*><code>[^<]*</code></td><td[^>]*>(Files[^<]*)<", text)
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 
 
@@ -85,7 +85,7 @@ def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     assert run(app, "rules", "--format", "nft")[1].startswith("# Rules for the other gateway, for `nft -f`")
     assert "iptables -I INPUT" in run(app, "rules", "--format", "iptables")[1]
     assert len(json.loads(run(app, "rules", "--json")[1])["rules"]) == 8
-    assert run(app, "check") == (0, "No rule lets in more than single addresses.\n")
+    assert run(app, "check") == (0, "No rule allows more than single addresses.\n")
     formed.findings = [Finding("firewall_range", "It is open.", "Name one.", blocking=False)]
     code, text = run(app, "check")
     assert code == 1 and "It is open." in text and "Name one." in text

@@ -70,7 +70,7 @@ def test_one_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> No
         ("mail", {"sender": "g@example.com> SIZE=1"}, "is not a valid e-mail address"),
         ("mail", {"recipients": ""}, "has no recipients"),
         ("mail", {"security": "none"}, "sent unencrypted"),
-        ("mail", {"repeat_min": "0"}, "A whole number from 1 to 1440"),
+        ("mail", {"repeat_min": "0"}, "a whole number from 1 to 1440"),
         ("webhook", {"address": "file:///etc/passwd"}, "is not a valid server address"),
         ("webhook", {"address": "gopher://x/"}, "is not a valid server address"),
         ("webhook", {"address": "https://user:pw@x.example/"}, "is not a valid server address"),

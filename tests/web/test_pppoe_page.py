@@ -57,9 +57,9 @@ def test_one_is_added(client: FlaskClient, formed: FakeAgent) -> None:
     ("typed", "message"),
     [
         ({"name": "a b"}, "is not a valid connection name"),
-        ({"port": ""}, "Choose a port"),
+        ({"port": ""}, "Choose an interface"),
         ({"user": ""}, "has no user name"),
-        ({"mtu": "9"}, "A whole number from 576 to 1500"),
+        ({"mtu": "9"}, "a whole number from 576 to 1500"),
         ({"password": "geheim\x07"}, "at most 200 bytes"),
         ({"port": "sync0"}, "303"),
     ],

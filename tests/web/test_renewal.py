@@ -91,7 +91,7 @@ def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, forme
     formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
         **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
     )
-    assert "do not understand each other" in text(client) and "Fail over …" not in text(client)
+    assert "versions are incompatible" in text(client) and "Fail over …" not in text(client)
 
 
 def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent) -> None:
@@ -129,7 +129,7 @@ def test_the_command_line_does_the_same(run: Callable[..., Result], formed: Fake
     said = run("renewal", "status", "--look").output
     assert "▶ Fail over to gateway-b" in said and "flask cluster failover" in said and "✓ 19 days left" not in said
     assert json.loads(run("renewal", "status", "--json").output)["may_fail_over"] is True
-    assert "is ended" in run("renewal", "end").output
+    assert "has ended" in run("renewal", "end").output
     run("renewal", "begin", "nonsense", code=2)
 
 

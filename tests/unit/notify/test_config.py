@@ -14,10 +14,9 @@ from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.heartbeat.topology import Key
 from flask_hsmx_cluster.notify import config
 from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.settings import revisions, rules
+from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import Heads
-from flask_hsmx_cluster.text import status as words
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)
@@ -95,7 +94,7 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 def test_no_password_is_in_what_people_see() -> None:
     shown = rules.masked(to_dict(FULL))
     assert SECRET not in json.dumps(shown) and SECRET not in repr(FULL)
-    assert any("monitor.example.com" in text for text in words.rows(shown).values())
+    assert any("monitor.example.com" in text for text in differences.lines(shown).values())
 
 
 def test_a_stored_password_goes_nowhere_else() -> None:

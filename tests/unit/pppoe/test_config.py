@@ -15,10 +15,9 @@ from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.heartbeat.topology import Key
 from flask_hsmx_cluster.pppoe import config
 from flask_hsmx_cluster.pppoe.config import Connection
-from flask_hsmx_cluster.settings import revisions, rules
+from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import Heads
-from flask_hsmx_cluster.text import status as words
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
@@ -89,7 +88,7 @@ def test_no_password_is_in_what_people_see() -> None:
     shown = config.masked(to_dict(FULL))
     assert [row["password"] for row in shown["pppoe"]] == ["", ""]
     assert SECRET not in repr(FULL) and SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
-    assert any("hotel@provider.example" in text for text in words.rows(shown).values())
+    assert any("hotel@provider.example" in text for text in differences.lines(shown).values())
 
 
 def test_an_empty_password_stands_for_the_stored_one() -> None:

@@ -141,7 +141,7 @@ def test_its_log_is_understood() -> None:
     assert told("refused").wrong_password and "refused" in told("refused").fault
     assert told("silent").fault == "No access concentrator answers on wan0."
     assert told("dead").fault == "The provider has stopped answering."
-    assert told("no_kernel").fault == "The kernel of this gateway has no PPP."
+    assert told("no_kernel").fault == "This gateway's kernel has no PPP support."
 
 
 def test_what_a_provider_says_is_shown_without_what_could_do_harm() -> None:

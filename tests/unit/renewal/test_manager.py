@@ -145,10 +145,10 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
         world.a.service.renewal_begin("certificate")
     assert "HSMX_CLUSTER_HTTPS" in refused.value.remedy
     world.a.service.renewal_begin("extension")
-    with pytest.raises(RequestRefused, match="under way already"):
+    with pytest.raises(RequestRefused, match="already in progress"):
         world.b.service.renewal_begin("firmware")
     world.b.service.renewal_end()
-    with pytest.raises(RequestRefused, match="No renewal is under way"):
+    with pytest.raises(RequestRefused, match="No renewal is in progress"):
         world.a.service.renewal_end()
     world.cut = True
     with pytest.raises(PeerUnavailable):

@@ -380,7 +380,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
                                           for one in processes(f"{tmp_path}:app")))  # fmt: skip
         assert within(60, lambda: [one["state"] for one in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
-        assert "Check poor fails on this gateway: it says no." in alarm["text"]
+        assert "Check poor fails on this gateway: it returned False." in alarm["text"]
         monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
         assert within(20, lambda: runner._again_s == 3600), "from the next answer on"
         os.kill(program, signal.SIGKILL)
