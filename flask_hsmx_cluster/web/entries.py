@@ -10,7 +10,7 @@ from wtforms import Field
 
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..sentence import joined
-from ..settings import model, rules
+from ..settings import model, review, rules
 from ..settings.fields import NamedEntries
 from ..settings.values import Json
 from ..translate import gettext as _
@@ -136,12 +136,15 @@ class EntryPage:
         demand(form := RevisionForm())
         if form.base_revision.data != str(self.revision):
             raise RequestRefused(_outdated().text, _outdated().remedy)
-        say_saved(call("propose", settings=change(), base_revision=self.revision), len(self.settings["nodes"]) > 1)
+        say_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
         return self.to_list()
 
     @classmethod
     def to_list(cls) -> Answer:
         return redirect(url_for(f".{cls.endpoint}"), 303)
+
+    def _propose(self, wanted: Json) -> Json:
+        return review.propose(self.held, wanted, url_for(f".{self.endpoint}"))
 
     def _render(self, template: str, **context: Any) -> str:
         return page(template, held=self.held, action=RevisionForm(**self.initial()), **context)
@@ -155,7 +158,7 @@ class EntryPage:
         try:
             if (wanted := self.validated(form)) is None:
                 return 422
-            answer = call("propose", settings=wanted, base_revision=self.revision)
+            answer = self._propose(wanted)
         except AgentUnavailable:
             raise
         except ChecksFailed as error:
