@@ -75,7 +75,7 @@ def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
     assert len(held(formed)["aliases"]) == MAX_ALIASES
     more = run(app, "add-alias", "10.60.0.1", "lan0")
-    assert more.exit_code == 1 and "There can be 2000 at most" in more.stderr
+    assert more.exit_code == 1 and "At most 2000 entries" in more.stderr
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_two_thousand_at_once(app: Flask, formed: FakeAgent) -> None:
         (("add", "10.20.0.1", "lan0"), "prefix length"),
         (("add", "10.0.0.1/24", "lan0"), "own address"),
         (("add-alias", "10.0.0.255/24", "lan0"), "broadcast"),
-        (("add-alias", "10.0.0.7", "lan0", "--note", "x" * 65), "At most 64"),
+        (("add-alias", "10.0.0.7", "lan0", "--note", "x" * 65), "at most 64"),
         (("add-alias", "10.0.0.100", "lan0"), "entered twice"),
         (("add-route", "10.77.0.1/16", "10.0.0.9"), "with its prefix length"),
         (("add-route", "10.77.0.0/16", "10.99.0.9"), "not in a shared network"),

@@ -106,7 +106,7 @@ def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
         ("network", {"address": "10.20.0.1/16", "port": "../lan0"}, "is not a valid interface name"),
         ("network", {}, "This is not an IP address"),
         ("alias", {"address": "10.0.0.1", "port": "lan0"}, "own address"),
-        ("alias", {"address": "10.0.0.7", "port": "lan0", "note": "x" * 65}, "At most 64 characters"),
+        ("alias", {"address": "10.0.0.7", "port": "lan0", "note": "x" * 65}, "at most 64 characters"),
         ("alias", {"address": "<script>", "port": "lan0"}, "This is not an IP address"),
         ("list", {"lines": "10.0.0.7\njunk\n10.0.0.300", "port": "lan0"}, "Line 2, junk"),
         ("list", {"lines": "", "port": "lan0"}, "There is no address"),

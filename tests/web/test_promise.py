@@ -53,7 +53,7 @@ def test_it_counts_with_the_arbiter(
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
     assert told(client)["power_off"] == (power_off_ms, 0) and told(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)
-    assert "This cluster requires an arbiter" in text and "both serve" not in text
+    assert "an arbiter. A gateway that loses contact" in text and "both serve" not in text
     assert "until the fault ends" not in text
 
 

@@ -65,7 +65,7 @@ def test_nonsense_is_refused_with_the_field(world: World) -> None:
 def test_members_do_not_come_and_go_by_editing(world: World) -> None:
     settings = world.a.service.settings()["settings"]
     del settings["nodes"][1]
-    with pytest.raises(ChecksFailed, match="by pairing"):
+    with pytest.raises(ChecksFailed, match="cannot be added or removed"):
         world.a.service.propose(settings, 2)
 
 

@@ -247,17 +247,17 @@ def answers(content: bytes | None) -> Answer:
 
 HOSTILE: dict[str, tuple[bytes | None, str]] = {
     "no HTTP": (b"\0\1\2 garbage\r\n\r\n", "not valid HTTP"),
-    "no JSON": (ok(b"<html>welcome</html>"), "something else"),
-    "a list": (ok([1]), "something else"),
-    "nothing of etcd": (ok({}), "something else"),
-    "nested": (ok(b"[" * 50_000), "something else"),
+    "no JSON": (ok(b"<html>welcome</html>"), "not from etcd"),
+    "a list": (ok([1]), "not from etcd"),
+    "nothing of etcd": (ok({}), "not from etcd"),
+    "nested": (ok(b"[" * 50_000), "not from etcd"),
     "huge": (ok(b" " * (MAX_ANSWER + 1)), "too long for etcd"),
     "a chunk without an end": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
                                "not valid HTTP"),
     "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "not valid HTTP"),
-    "no length": (b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n", "in time"),
-    "a redirect": (b"HTTP/1.1 307 Go\r\nLocation: https://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", "answers 307"),
-    "an error": (b'HTTP/1.1 503 No\r\nContent-Length: 20\r\n\r\n{"error":"no leader"', "answers 503"),
+    "no length": (b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n", "timed out"),
+    "a redirect": (b"HTTP/1.1 307 Go\r\nLocation: https://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", "status 307"),
+    "an error": (b'HTTP/1.1 503 No\r\nContent-Length: 20\r\n\r\n{"error":"no leader"', "status 503"),
     "closed": (None, "closed unexpectedly"),
 }
 
@@ -265,7 +265,7 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
 @pytest.mark.parametrize("case", HOSTILE)
 def test_what_is_no_answer_of_etcd_is_none(authority: Authority, serve: Any, case: str) -> None:
     content, said = HOSTILE[case]
-    with client(stated(authority, serve(answers(content)).port), 0.3 if said == "in time" else 5.0) as one:
+    with client(stated(authority, serve(answers(content)).port), 0.3 if said == "timed out" else 5.0) as one:
         with pytest.raises(NoAnswer, match=said):
             one.look()
         with pytest.raises(NoAnswer):
@@ -290,7 +290,7 @@ def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: i
 )  # fmt: skip
 def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any, body: object, said: str) -> None:
     server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
-    with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"answers 503{said}$"):
+    with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"status 503{said}$"):
         one.look()
 
 
@@ -327,7 +327,7 @@ def test_an_answer_with_wrong_parts_grants_nothing(authority: Authority, serve: 
 
 def test_an_answer_that_trickles_in_is_cut_off(authority: Authority, serve: Any) -> None:
     server = serve(answers(ok(HEADER)), step_s=0.05)
-    with client(stated(authority, server.port), 0.3) as one, pytest.raises(NoAnswer, match="in time"):
+    with client(stated(authority, server.port), 0.3) as one, pytest.raises(NoAnswer, match="timed out"):
         one.look()
 
 
@@ -335,7 +335,7 @@ def test_one_that_accepts_and_says_nothing_is_given_up(authority: Authority) -> 
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
         client(stated(authority, silent.getsockname()[1]), 0.2) as one,
-        pytest.raises(NoAnswer, match="in time"),
+        pytest.raises(NoAnswer, match="timed out"),
     ):
         one.look()
 
@@ -466,7 +466,7 @@ def test_it_is_seen_whether_it_answers(hand: Any) -> None:
     (answer,) = hear(arbiter)
     assert answer.word is ArbiterReply.SILENT
     assert within(20, lambda: arbiter.receive() == [] and not arbiter.answers)
-    assert "something else" in side.status("silent")["text"]
+    assert "not from etcd" in side.status("silent")["text"]
     (finding,) = side.preflight()
     assert not finding.blocking
     assert list(side.alarm_status()) == []  # not at once

@@ -146,7 +146,7 @@ def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, de
     gateway.tick(1)
     gateway.be(Role.ACTIVE)
     gateway.default = KernelRoute(0)
-    assert ("default route over lan0 is gone" in gateway.tick(2)) == bool(gateway.core.health.causes) == counts
+    assert ("default route over lan0 is missing" in gateway.tick(2)) == bool(gateway.core.health.causes) == counts
 
 
 @pytest.mark.parametrize(

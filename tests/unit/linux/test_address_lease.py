@@ -139,12 +139,12 @@ def test_an_address_that_the_kernel_refuses_keeps_no_other_off() -> None:
     lease = lease_of(kernel)
     kernel.refusals["fd00::1"] = kernel.refusals["10.50.0.2"] = errno.EACCES
     lease.hold()
-    refusal = KernelRefusal("Permission denied")
+    refusal = KernelRefusal("permission was denied")
     assert lease.refused == {(2, "fd00::1"): refusal, (2, "10.50.0.2"): refusal}
     del kernel.refusals["fd00::1"]
     for _ in range(ALIAS_TURNS):
         lease.renew()
-    assert lease.refused == {(2, "10.50.0.2"): KernelRefusal("Permission denied", 2)}, (
+    assert lease.refused == {(2, "10.50.0.2"): KernelRefusal("permission was denied", 2)}, (
         "an alias is tried in its turn only"
     )
     kernel.refusals["10.50.0.2"] = errno.ENODEV

@@ -138,7 +138,7 @@ class _Talk:
 def test_an_answer_of_a_gateway_with_a_code_that_makes_no_sense_fails_the_join(answer: bytes) -> None:
     joiner: Any = _Talk(answer)
     talk = _Conversation(joiner, lambda *words: b"", None, 80, "/pair")  # type: ignore[arg-type]
-    with pytest.raises(PairingFailed, match="cannot be read"):
+    with pytest.raises(PairingFailed, match="invalid"):
         Joining._echo(talk, {}, 5555)
 
 
@@ -182,7 +182,7 @@ def test_an_answer_of_a_process_that_makes_no_sense_is_none(said: bytes) -> None
     child._patient = patient
     with far:
         far.sendall(said + b"\n")
-        with pytest.raises(WorkerDown, match="cannot be read"):
+        with pytest.raises(WorkerDown, match="invalid"):
             child.ask("look")
     assert not child.alive()
     child.stop()

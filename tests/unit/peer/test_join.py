@@ -113,7 +113,7 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
 
 @pytest.mark.parametrize(
     ("code", "says"),
-    [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "no character 'U'"), ("0" * 19 + "1", "typing error")],
+    [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "cannot contain 'U'"), ("0" * 19 + "1", "typing error")],
 )
 def test_a_typo_is_told_before_anything_is_sent(world: World, code: str, says: str) -> None:
     world.a.service.create(settings_of_one())

@@ -81,7 +81,7 @@ def test_a_stranger_does_not_get_in_without_the_code(world: World) -> None:
 
 
 def test_refused_while_its_agent_answers(world: World) -> None:
-    with pytest.raises(RequestRefused, match="B is not dead: its agent answers"):
+    with pytest.raises(RequestRefused, match="B is still running: its agent answers"):
         world.a.service.replace()
     assert len(world.a.service.settings()["settings"]["nodes"]) == 2
 
@@ -268,7 +268,7 @@ def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
     world.a.service.replace()
     world.cut = False
     world.a.heartbeat.blind = world.b.heartbeat.blind = True  # the guests' network is out
-    with pytest.raises(RequestRefused, match="A is not dead: its agent answers"):
+    with pytest.raises(RequestRefused, match="A is still running: its agent answers"):
         world.b.service.replace()
 
 

@@ -79,9 +79,9 @@ def test_two_systems_from_one_image() -> None:
     nothing(check_image(FACTS_B, FACTS_A))
     nothing(check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")))
     same = one(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
-    assert same.key == "machine_id_same" and not same.blocking and "On B" in same.remedy
+    assert same.key == "machine_id_same" and not same.blocking and "Let B leave" in same.remedy
     same = one(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
-    assert same.key == "host_key_same" and not same.blocking and "On B" in same.remedy
+    assert same.key == "host_key_same" and not same.blocking and "Let B leave" in same.remedy
 
 
 def test_facts_of_a_gateway_that_does_not_tell_of_its_image() -> None:
