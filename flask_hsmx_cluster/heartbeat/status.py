@@ -41,7 +41,8 @@ ARBITER_WORDS = {
 }
 
 LINK_WORDS = {
-    "sync": Sentence("the sync link"), "backup": Sentence("the backup link"), "service": Sentence("the service link"),
+    "sync": Sentence("the sync link"), "backup": Sentence("the backup link"),
+    "service": Sentence("the guest network link"),
 }  # fmt: skip
 
 

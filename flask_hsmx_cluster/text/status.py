@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ..sentence import Sentence
-from ..settings.model import STALE_WAIT_S
 from ..translate import format_time, ngettext, number
 from ..translate import gettext as _
 
@@ -237,75 +236,6 @@ def reading(name: str) -> str:
     }.get(name, name)
 
 
-def event_kind(kind: str) -> str:
-    """Return the label of an event kind; for an unknown kind it is derived from the key."""
-    known = {
-        "active": _("Became active"), "passive": _("Became passive"), "double": _("Address held twice"),
-        "both_active": _("Both were active (split-brain)"), "hold": _("Holding: address still in use"),
-        "hold_ended": _("Holding ended"), "wait": _("Waiting to take over"), "handover_failed": _("Failover failed"),
-        "late": _("Agent delayed"), "stall": _("Agent stalled"), "peer_lost": _("Other gateway unreachable"),
-        "peer_back": _("Other gateway back"), "peer_stopped": _("Other gateway stopped"),
-        "maintenance": _("Maintenance"), "conflict": _("Address conflict"), "data_late": _("Database delayed"),
-        "data_not_writable": _("Database not writable"), "data_stale": _("Data may be outdated"),
-        "degraded": _("Writes confirmed by one gateway"), "synchronous": _("Writes confirmed by both"),
-        "copy_begun": _("First copy started"), "copy_done": _("First copy complete"),
-        "follow_failed": _("Replication failed"), "rejoined": _("Resync complete"), "quarantined": _("Quarantine"),
-        "reapplied": _("Applied again from quarantine"), "discarded": _("Discarded from quarantine"),
-        "restored": _("Restored to quarantine"), "aside_deleted": _("Archived data deleted"),
-        "files_aside": _("Files archived"), "files_allowed": _("File deletions approved"),
-        "verified": _("Data compared: equal"), "verify_differs": _("Data compared: differs"),
-        "verify_failed": _("Data not compared"), "replaced": _("Other gateway replaced"),
-        "was_replaced": _("Replaced by another gateway"), "services_late": _("Services delayed"),
-        "pppoe_up": _("PPPoE connected"), "pppoe_down": _("PPPoE disconnected"), "pppoe_command": _("PPPoE command"),
-        "clone": _("Copied identity"), "clone_alive": _("Copied identity"), "foreign_machine": _("Copied identity"),
-        "created": _("Cluster created"), "joined": _("Joined"), "left": _("Left"),
-        "pairing_attempt": _("Failed pairing"), "settings": _("Settings"), "settings_pending": _("Settings"),
-        "settings_refused": _("Settings"), "settings_conflict": _("Settings conflict"),
-        "applied": _("Settings in force"), "apply_failed": _("Settings not in force"),
-        "restore_failed": _("Settings not in force"), "mended": _("Address restored"),
-        "own_addresses": _("Own addresses changed"), "own_addresses_restored": _("Own addresses set again"),
-        "own_addresses_failed": _("Own addresses not set"), "mend_failed": _("Address not restored"),
-        "release_failed": _("Address not released"), "renew_failed": _("Lease not renewed"),
-        "clock_step": _("Clock set"), "term_not_on_disk": _("Disk error"), "terms_not_reserved": _("Disk error"),
-        "reign_not_remembered": _("Shared memory error"), "reign_not_forgotten": _("Shared memory error"),
-        "certificate": _("New certificate"), "restart": _("Agent restart"), "peer_restarts": _("Agent restart"),
-        "restart_refused": _("Agent restart refused"), "terms_used_up": _("Term counter exhausted"),
-        "store_repaired": _("Node store recreated"), "data_not_kept": _("Writes refused for a moment"),
-        "renewal_begun": _("Renewal started"), "renewal_ended": _("Renewal ended"),
-    }.get(kind)
-    if known is not None:
-        return known
-    if kind.startswith("alarm_"):
-        return _("Alarm: %(what)s", what=_alarm_subject(kind.removeprefix("alarm_")))
-    return kind.replace("_", " ").strip().capitalize() or _("Event")
-
-
-def _alarm_subject(key: str) -> str:
-    subject, _underscore, name = key.partition("_")
-    about = {
-        "path": _("heartbeats over %(name)s", name=link_name(name)),
-        "loss": _("loss on %(name)s", name=link_name(name)),
-        "carrier": _("carrier of %(name)s", name=name),
-        "unseen": _("virtual IP on %(name)s", name=name),
-        "conflict": _("address conflict on %(name)s", name=name),
-    }
-    if name and subject in about:
-        return about[subject]
-    if subject in ("schema", "table", "column"):
-        return _("shared tables")
-    if subject == "peer" and name:
-        return _("other gateway, %(what)s", what=_alarm_subject(name))
-    return {
-        "peer": _("other gateway"), "clone": _("copied identity"), "reference": _("reference addresses"),
-        "disk": _("disk"), "database": _("database"), "hold": _("no heartbeats"), "refused": _("refused addresses"),
-        "restart": _("the other gateway's agent restarts"),
-        "stale": _("data may be outdated"), "stale_wait": _("waiting: data may be outdated"),
-        "degraded": _("writes confirmed by one gateway only"), "wal_kept": _("WAL kept for the other gateway"),
-        "apply_stopped": _("changes that cannot be stored"), "not_following": _("replication stopped"),
-        "scopes_differ": _("what is shared"), "data_problem": _("database"), "database_disk": _("disk"),
-    }.get(key, key.replace("_", " "))
-
-
 def unprobed(count: int) -> str:
     """Return the warning about new addresses that were saved without a conflict probe."""
     return _("%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
@@ -400,83 +330,9 @@ def replace_plan(status: dict[str, Any]) -> list[str]:
     ]
 
 
-def rows(settings: dict[str, Any]) -> dict[str, str]:
-    """Return settings as labelled lines, for the CLI and for comparing two revisions."""
-    names = {node["node_id"]: node["name"] for node in settings["nodes"]}
-    lines: dict[str, str] = {}
-    for index, vip in enumerate(settings["virtual_ips"], 1):
-        ticks = [text for key, text in (("off_subnet", _("outside the interface's subnet")),
-                                        ("virtual_mac", _("virtual MAC"))) if vip.get(key)]
-        lines[_("Virtual IP %(n)s", n=index)] = ", ".join(
-            [_("%(address)s on %(port)s", address=vip["address"], port=vip["port"]), *ticks])
-    for link in settings["links"]:
-        for node_id, end in link["ends"].items():
-            label = f"{link_name(link['kind'])}, {names.get(node_id) or _('this gateway')}"
-            lines[label] = _("%(address)s on %(port)s", address=end["address"], port=end["port"])
-    for network in settings.get("networks", []):
-        lines[_("Network %(name)s", name=network.get("name") or network["address"])] = _(
-            "%(address)s on %(port)s", address=network["address"], port=network["port"])
-    if aliases := settings.get("aliases"):
-        lines[_("IP aliases")] = str(len(aliases))
-    for route in settings.get("routes", []):
-        lines[_("Route to %(network)s", network=route["destination"])] = _("via %(router)s", router=route["via"])
-    for entry in settings.get("pppoe", []):
-        text = _("%(user)s on %(port)s", user=entry["user"], port=entry["port"])
-        lines[_("PPPoE %(name)s", name=entry["name"])] = text if entry["enabled"] else f"{text}, {_('switched off')}"
-    for entry in settings.get("notify", []):
-        label = _("Notification %(name)s", name=entry["name"])
-        lines[label] = entry["address"] if entry["enabled"] else f"{entry['address']}, {_('switched off')}"
-    for entry in settings.get("interfaces", []):
-        for node_id, addresses in entry["addresses"].items():
-            name = names.get(node_id) or _("this gateway")
-            words = [*addresses, *([_("the networks may differ")] if entry.get("apart") else [])]
-            lines[_("Own addresses on %(port)s, %(name)s", port=entry["port"], name=name)] = ", ".join(words)
-    advanced = settings["advanced"]
-    lines |= {
-        _("Heartbeat interval"): f"{advanced['heartbeat_ms']} ms",
-        _("Failed probes before failover"): str(advanced["ping_pongs"]),
-        _("Lease"): f"{advanced['lease_s']} s",
-        _("Start-up delay"): f"{advanced['boot_hold_s']} s",
-        _("Announcement refresh"): f"{advanced['announce_refresh_s']} s",
-        _("Extra wait if data may be outdated"): stale_wait(advanced.get("stale_wait_s", STALE_WAIT_S[1])),
-        _("References"): ", ".join(advanced["references"]) or _("none"),
-    }
-    return lines
-
-
-def stale_wait(seconds: int | None) -> str:
-    """Return how long a gateway that starts alone waits if its data may be older."""
-    return _("never takes over automatically") if seconds is None else duration(seconds) if seconds else _("none")
-
-
-def _aliases(settings: dict[str, Any]) -> dict[str, str]:
-    return {
-        _("IP alias %(address)s", address=alias["address"]): ", ".join(filter(None, (alias["port"], alias.get("note"))))
-        for alias in settings.get("aliases", [])
-    }
-
-
 def link_name(kind: str) -> str:
     """Return the label of a link kind."""
-    return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Service link")}.get(kind, kind)
-
-
-def apart(held: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return what ``mine`` and ``theirs`` mean in a conflict, each with ``revision``, ``author`` and ``settings``.
-
-    :param held: the result of the verb ``settings``.
-    """
-    beside = held["conflict"]
-    return (beside, held) if beside["mine"] else (held, beside)
-
-
-def compare(mine: dict[str, Any], theirs: dict[str, Any]) -> list[tuple[str, str, str]]:
-    """Return label, mine and theirs of every line of two revisions; ``–`` where one has no such line."""
-    left, right = ({**rows(settings), **_aliases(settings)} for settings in (mine, theirs))
-    alike = [label for label in _aliases(mine) if left[label] == right.get(label)]
-    for label in alike:  # identical aliases would hide the few that differ
-        del left[label], right[label]
-    return [(label, left.get(label, "–"), right.get(label, "–")) for label in {**left, **right}]
+    return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Guest network link")}.get(kind, kind)
 
 
 def preference_status(status: dict[str, Any]) -> str:
@@ -494,15 +350,6 @@ def preference_status(status: dict[str, Any]) -> str:
         return _("%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
                  name=found["name"], why=_(found["why"]))
     return ""
-
-
-def preference_setting(settings: dict[str, Any]) -> str:
-    """Return the setting of the preferred gateway as text."""
-    advanced = settings["advanced"]
-    names = {node["node_id"]: node["name"] for node in settings["nodes"]}
-    if not advanced.get("preferred"):
-        return _("none")
-    return _("%(name)s, after %(n)s min", name=names.get(advanced["preferred"], "?"), n=advanced["preferred_delay_min"])
 
 
 def may_take_over(status: dict[str, Any]) -> bool:

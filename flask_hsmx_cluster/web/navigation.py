@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from flask import current_app, request, url_for
+from flask import request, url_for
 
 from ..extension import state
 from ..replication.host_database import is_postgresql
@@ -77,12 +77,11 @@ def _sections(status: dict[str, Any]) -> dict[str, dict[str, str]]:
         _("Certificates and upgrades"): [(_("Certificates and upgrades"), "renewal", True)],
     }
     found = {
-        section: {title: url_for(f".{name}") for title, name, offered in pages
-                  if _named(name) in current_app.view_functions and (offered or _is_below(url_for(f".{name}")))}
+        section: {title: url_for(f".{name}") for title, name, offered in pages if offered or _is_below(url_for(f".{name}"))}
         for section, pages in sections.items()
     }  # fmt: skip
     found[_("Settings")] = {_("General"): url_for(".index", tab="settings"), **found[_("Settings")]}
-    return {section: pages for section, pages in found.items() if pages}
+    return found
 
 
 def _open_page(urls: list[str]) -> str:

@@ -41,7 +41,13 @@ def chromium(*arguments: str) -> Iterator[Any]:
 def signed_in(browser: Any, address: str, **options: Any) -> Any:
     """Return a browser context of the firmware's administrator."""
     context = browser.new_context(base_url=address, **options)
-    context.request.post("/login", form={"user": "admin", "password": "admin"})
+    page = context.new_page()
+    page.goto("/login")
+    page.fill("#user", "admin")
+    page.fill("#password", "admin")
+    page.keyboard.press("Enter")
+    page.wait_for_url(f"{address}/")
+    page.close()
     return context
 
 

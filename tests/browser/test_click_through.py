@@ -28,6 +28,7 @@ pytestmark = [
 ]
 
 CLUSTER = "/network/cluster/"
+SETTINGS = CLUSTER + "?tab=settings"
 #: A starved machine is given so long.
 PATIENCE_MS = 120_000
 ENDS = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
@@ -64,16 +65,18 @@ def test_formed_changed_and_failed_over_by_the_pages(context: Any, demo: SimpleN
     context.on("weberror", lambda error: errors.append(str(error.error)))
     a, b = logged_in(context, demo.a), logged_in(context, demo.b)
     form(a, b)
-    for page, role in ((a, "active"), (b, "passive")):
-        page.wait_for_selector(f".hsmx-hero .hsmx-role-{role}")
+    for page in (a, b):
+        page.wait_for_selector("h1:has-text('Gateway A is active')")
+        page.wait_for_selector(".hsmx-hero :text('because it created the cluster')")
         page.wait_for_selector(".hsmx-ready.hsmx-ok")
         assert not flaws(page)
-    for cable in ("sync", "backup", "service", "lan0 (Ethernet)"):
-        assert "works" in a.inner_text(f"tr:has(th:has-text('{cable}'))")
+    for cable in ("Sync link", "Backup link", "Guest network link", "lan0 (Ethernet)"):
+        assert "up" in a.inner_text(f"tr:has(th:has-text('{cable}'))")
     change(a, b)
     set_own_addresses(a, b, demo)
     virtual = context.new_page()  # signed in already: a browser's cookies do not tell ports apart
     virtual.goto(demo.virtual + CLUSTER)
+    a.goto(demo.a + CLUSTER)
     fail_over(a, virtual)
     bring_to_harm(context.new_page(), a, virtual, demo)
     leave(a, b, demo)
@@ -100,7 +103,7 @@ def form(a: Any, b: Any) -> None:
     a.fill("#heartbeat_ms", "100")
     for address, words in (
         ("10.0.0.0/24", "is the address of its network"),
-        ("10.0.0.1/24", "Choose an address that no machine has"),
+        ("10.0.0.1/24", "Choose a free address"),
         ("192.168.7.9/24", "in none of Gateway A's own networks on lan0"),
     ):
         a.fill("#vip0-address", address)
@@ -127,8 +130,15 @@ def form(a: Any, b: Any) -> None:
     a.wait_for_url("**" + CLUSTER)
 
 
+def save(page: Any) -> None:
+    page.wait_for_selector("[data-preview] dl")
+    page.click("button:text-is('Save')")
+
+
 def change(a: Any, b: Any) -> None:
     """Change a setting on one gateway; it arrives on the other, whose columns are swapped."""
+    for page in (a, b):
+        page.click(".hsmx-nav >> text=Settings")
     a.click("summary:has-text('Advanced')")
     a.fill("#ping_pongs", "7")
     for kind in ENDS:
@@ -137,8 +147,8 @@ def change(a: Any, b: Any) -> None:
     a.get_by_text("Filled in from the other gateway.").wait_for()
     theirs = ["10.99.0.2/24", "10.98.0.2/24", "10.0.0.2/24"]
     assert [a.input_value(f"#{kind}-other-address") for kind in ENDS] == theirs
-    a.click("button:text-is('Save')")
-    a.get_by_text("in force on both gateways").wait_for()
+    save(a)
+    a.get_by_text("on both gateways").first.wait_for()
     b.reload()
     assert b.input_value("#ping_pongs") == "7"
     assert [b.input_value(f"#{kind}-mine-address") for kind in ENDS] == theirs
@@ -146,7 +156,7 @@ def change(a: Any, b: Any) -> None:
 
 def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     """Give the other gateway one more own address, with the keyboard: fetch what it has, add to it, save."""
-    a.goto(demo.a + CLUSTER)
+    a.goto(demo.a + SETTINGS)
     own = ["10.0.0.2/24", "fd00:0:0:1::2/64"]
     assert a.input_value("#interfaces-0-port") == "lan0" and a.input_value("#interfaces-0-other") == ""
     a.focus("button:text('Fetch own addresses of Gateway B')")
@@ -159,21 +169,21 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
         a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{words}')")
         assert a.input_value("#interfaces-0-other").split() == [*own, typed]
     a.fill("#interfaces-0-other", "\n".join([*own, "10.0.0.22/24"]))
-    a.click("button:text-is('Save')")
+    save(a)
     a.get_by_text("lan0: Gateway B has 10.0.0.2/24, 10.0.0.22/24, fd00:0:0:1::2/64.").wait_for()
     assert demo.machines.lab.b.holds("10.0.0.22"), "read back from its kernel"
     b.goto(demo.b + "/network/settings")
     assert b.is_disabled("#addresses-lan0") and "10.0.0.22/24" in b.input_value("#addresses-lan0")
-    b.goto(demo.b + CLUSTER)
+    b.goto(demo.b + SETTINGS)
     assert b.input_value("#interfaces-0-mine").split() == [*own, "10.0.0.22/24"]
 
 
 def fail_over(a: Any, virtual: Any) -> None:
     """Fail over with the button; the page of the virtual IP becomes the other gateway's, and back."""
-    for name in ("Gateway B", "Gateway A"):
-        press_fail_over(a, name)
+    for page, name in ((a, "Gateway B"), (virtual, "Gateway A")):
+        press_fail_over(page, name)
         virtual.wait_for_selector(f".served:has-text('Served by {name}')")
-        virtual.wait_for_selector(".hsmx-hero .hsmx-role-active")
+        a.wait_for_selector(f"h1:has-text('{name} is active')")
         a.wait_for_selector(".hsmx-ready.hsmx-ok")
 
 
@@ -183,14 +193,14 @@ def press_fail_over(a: Any, name: str) -> None:
     for _ in range(5):
         a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
         a.click("a:has-text('Fail over')")
-        assert f"{name} takes 10.0.0.100 over" in a.inner_text("dialog[open]")
+        assert f"{name} takes over 10.0.0.100" in a.inner_text("dialog[open]")
         a.click("dialog[open] button:has-text('Fail over')")
         done.or_(refused).first.wait_for()
         if not refused.count():
             return
         assert "confirm" in a.inner_text("main"), a.inner_text("main")
         assert "Nothing was changed" in a.inner_text("main")
-        a.click("text=Back to the cluster settings")
+        a.click("text=Back to the status")
     raise AssertionError(f"refused again and again: {name} never confirmed the last write in time")
 
 
@@ -198,14 +208,14 @@ def bring_to_harm(lab: Any, a: Any, virtual: Any, demo: SimpleNamespace) -> None
     """Pull the sync cable, then switch the active gateway off, on the lab page."""
     lab.goto(demo.lab)
     lab.click("#sync-a text")
-    a.wait_for_selector("[data-part=alarms]:has-text('No heartbeats over sync; the other paths work.')")
+    a.wait_for_selector("[data-part=alarms]:has-text('No heartbeats arrive over the sync link.')")
     assert "Check the cable" in a.inner_text("[data-part=alarms]")
-    a.wait_for_selector(".hsmx-hero .hsmx-role-active")
+    a.wait_for_selector(".hsmx-primary:has-text('Reconnect the sync cable')")
     lab.click("#sync-a text")
-    a.wait_for_selector("[data-part=alarms]:not(:has(section))", state="attached")
+    a.wait_for_selector("[data-part=alarms]:not(:has(.hsmx-alarm))", state="attached")
     lab.click("#card-a >> text=Power off")
     virtual.wait_for_selector(".served:has-text('Served by Gateway B')")
-    virtual.wait_for_selector("[data-part=alarms]:has-text('Gateway A is not heard')")
+    virtual.wait_for_selector("[data-part=alarms]:has-text('Gateway A is unreachable')")
     assert virtual.locator(".hsmx-bus.hsmx-line-up").count() == 1, "guests have their network"
     lab.click("#card-a >> text=Power on")
     virtual.wait_for_selector(".hsmx-ready.hsmx-ok")
@@ -213,7 +223,7 @@ def bring_to_harm(lab: Any, a: Any, virtual: Any, demo: SimpleNamespace) -> None
 
 def leave(a: Any, b: Any, demo: SimpleNamespace) -> None:
     b.goto(demo.b + CLUSTER + "events")
-    assert "Gateway A is gone" in b.inner_text("main")
+    assert "Gateway A stopped answering" in b.inner_text("main")
     deadline = time.monotonic() + PATIENCE_MS / 1000
     a.goto(demo.a + CLUSTER)
     while not a.locator("a:has-text('Leave')").count():
@@ -221,9 +231,9 @@ def leave(a: Any, b: Any, demo: SimpleNamespace) -> None:
         a.wait_for_timeout(500)
         a.goto(demo.a + CLUSTER)
     a.click("a:has-text('Leave')")
-    assert "Gateway B goes on alone with 10.0.0.100" in a.inner_text("dialog[open]")
+    assert "Gateway B continues alone with 10.0.0.100" in a.inner_text("dialog[open]")
     a.click("dialog[open] button:has-text('Leave')")
     a.get_by_text("This gateway has left the cluster.").wait_for()
-    a.get_by_text("This gateway works alone").wait_for()
+    a.get_by_text("This gateway is not in a cluster").wait_for()
     b.goto(demo.b + CLUSTER)
-    b.wait_for_selector(".hsmx-hero .hsmx-role-active")
+    b.wait_for_selector("h1:has-text('Gateway B is active')")

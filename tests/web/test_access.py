@@ -46,11 +46,11 @@ def test_viewers_change_nothing(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
-    assert "Fail over" not in page and "You may look at these settings" in page
+    assert "Fail over" not in page and "but not change them" in page
     for method, path in rules(app):
         if method == "POST" and path.removeprefix(PREFIX) not in {*PUBLIC, "/api/preflight"}:
             assert client.post(path, json={}, headers={"X-HSMX-Cluster": "1"}).status_code == 403, path
-    assert not {verb for verb, _arguments in formed.calls} - {"status", "settings", "ports"}
+    assert not {verb for verb, _arguments in formed.calls} - {"status", "settings", "ports", "history"}
 
 
 @pytest.mark.parametrize("answer", ["yes", 1, ("/login", 302), object()])
@@ -75,7 +75,7 @@ def test_no_action_without_token(make_app: Any, agent: FakeAgent, path: str) -> 
         agent.form()
     answer = make_app().test_client().post(PREFIX + path, data={"keep": "mine", "on": "1"})
     assert answer.status_code in (409, 422)
-    assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports"}
+    assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}
 
 
 def test_the_forms_own_token_is_enough(make_app: Any, formed: FakeAgent) -> None:
@@ -127,7 +127,7 @@ def test_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
     for path in ("/", "/events", "/coverage", "/failover", "/maintenance", "/leave"):
         page = client.get(PREFIX + path).text
         assert " style=" not in page and "<style" not in page and " onclick=" not in page
-        assert page.count("<script") == 1 and '<script src="/' in page
+        assert page.count("<script") == page.count('<script src="/') > 0
 
 
 def test_a_form_has_an_end(make_app: Any, formed: FakeAgent) -> None:

@@ -24,6 +24,7 @@ pytestmark = [
     pytest.mark.filterwarnings("default::ResourceWarning", "default::pytest.PytestUnraisableExceptionWarning"),
 ]
 
+SETTINGS = PREFIX + "/?tab=settings"
 POLICY = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; form-action 'self'"
 
 
@@ -61,21 +62,47 @@ def page(browser: Any, app: Flask) -> Iterator[Any]:
         server.server_close()
 
 
-def test_the_status_renews_itself(page: Any, formed: FakeAgent) -> None:
+def test_the_status_changes_in_place(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
-    page.fill("#vip0-address", "10.0.0.123/24")
+    page.evaluate("""() => {
+      window.button = document.querySelector("[data-dialog=hsmx-maintenance]");
+      getSelection().selectAllChildren(document.querySelector("[data-part=virtual_ips] strong"));
+      window.heard = [];
+      const announcer = document.querySelector("[data-announcer]");
+      new MutationObserver(() => heard.push(announcer.textContent)).observe(announcer, {childList: true});
+    }""")
+    formed.alarms = [{"key": "disk", "severity": "warning", "text": "The disk is full.", "remedy": "", "since_s": 61.0}]
+    page.locator(".hsmx-alarm [data-age]").filter(has_not_text="1 min 1 s").wait_for()
     formed.verb_failover()
-    page.get_by_text("This gateway stands by. gateway-b is active").wait_for()
-    assert page.input_value("#vip0-address") == "10.0.0.123/24"
+    page.get_by_role("heading", name="gateway-b is active").wait_for()
+    assert page.evaluate("[getSelection().toString(), button.isConnected]") == ["10.0.0.100/24", True]
+    assert page.evaluate("heard") == ["The disk is full.", "gateway-b is active"]
+    assert page.evaluate("document.cookie").startswith("hsmx_zone=")
     assert page.complaints == []
 
 
+@pytest.mark.parametrize("signed_in", [True, False])
+def test_a_failover_is_confirmed_although_its_answer_is_lost(page: Any, formed: FakeAgent, signed_in: bool) -> None:
+    def other_gateway_answers(_route: Any) -> None:
+        formed.verb_failover()
+        news = {"json": {"page": "formed", "node": "b" * 32}} if signed_in else {"status": 403}
+        page.route("**/status.json*", lambda route: route.fulfill(**news), times=1)
+
+    page.route("**/failover", other_gateway_answers)
+    page.goto(PREFIX + "/")
+    page.get_by_role("link", name="Fail over …").click()
+    page.get_by_role("dialog").get_by_role("button", name="Fail over").click(no_wait_after=True)
+    if not signed_in:
+        page.get_by_role("link", name="Sign in").click()
+    page.get_by_text("gateway-b is active now.").wait_for()
+
+
 def test_the_first_copy_can_be_watched(page: Any, formed: FakeAgent) -> None:
-    step = "copies the other gateway's data"
+    step = "Copying the other gateway's data"
     formed.role, formed.peer = "passive", {**peer_status(), "role": "active"}
     formed.data = following_status(step=step, done=10, total=5000, copying=True, under_way=True)
     page.goto(PREFIX + "/")
-    bar = page.get_by_role("progressbar", name="First copy")
+    bar = page.get_by_role("progressbar", name="Initial copy")
     assert bar.evaluate("bar => [bar.value, bar.max]") == [10, 5000]
     formed.data = following_status(step=step, done=4000, total=5000, copying=True, under_way=True)
     page.get_by_text("4,000 of 5,000 rows").wait_for()
@@ -83,7 +110,7 @@ def test_the_first_copy_can_be_watched(page: Any, formed: FakeAgent) -> None:
     formed.data = following_status(step=step, copying=True, under_way=True)
     page.locator("progress:indeterminate").wait_for()
     formed.data = following_status()
-    page.get_by_text("This gateway follows gateway-b.").wait_for()
+    page.get_by_text("This gateway replicates from gateway-b.").wait_for()
     assert bar.count() == 0
     formed.data = None
     page.get_by_role("heading", name="Data", exact=True).wait_for(state="detached")
@@ -94,7 +121,7 @@ def test_a_dialog_says_what_will_happen(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Fail over …").click()
     dialog = page.get_by_role("dialog")
-    assert "gateway-b takes 10.0.0.100 over" in dialog.inner_text()
+    assert "gateway-b takes over 10.0.0.100" in dialog.inner_text()
     dialog.get_by_role("link", name="Cancel").click()
     assert not dialog.is_visible() and "failover" not in dict(formed.calls)
     page.get_by_role("link", name="Fail over …").click()
@@ -104,10 +131,10 @@ def test_a_dialog_says_what_will_happen(page: Any, formed: FakeAgent) -> None:
 
 
 def test_fetch_fills_the_other_column(page: Any, formed: FakeAgent) -> None:
-    page.goto(PREFIX + "/")
+    page.goto(SETTINGS)
     page.fill("#sync-other-address", "")
     page.get_by_role("button", name="Fetch from gateway-b").click()
-    page.get_by_text("back0: the other gateway has no port of this name").wait_for()
+    page.get_by_text("back0: the other gateway has no interface").wait_for()
     assert page.input_value("#sync-other-address") == "192.168.254.2/30"
     assert page.complaints == []
 
@@ -122,20 +149,22 @@ def test_choosing_a_port_fills_in_its_address(page: Any, agent: FakeAgent) -> No
     page.fill("#vip0-address", "10.0.0.100/24")
     page.select_option("#vip0-port", "lan0")
     page.get_by_role("button", name="Create the cluster").click()
-    page.get_by_text("Good for another 9:5").wait_for()
+    page.get_by_text("Valid for another 9 min 5").wait_for()
     agent.form()
-    page.get_by_role("heading", name="This gateway is active").wait_for()
+    page.get_by_role("heading", name="gateway-a is active").wait_for()
     assert page.complaints == []
 
 
 def test_the_address_moves_to_the_other_gateway(page: Any, formed: FakeAgent) -> None:
-    page.goto(PREFIX + "/")
+    page.goto(SETTINGS)
     page.fill("#vip0-address", "10.0.0.123/24")
     page.evaluate("document.querySelector('[data-hsmx]').dataset.node = 'the other one'")
-    page.get_by_text("The other gateway answers here now.").wait_for()
+    formed.verb_failover()
+    page.get_by_text("The other gateway answers at this address now.").wait_for()
     assert page.input_value("#vip0-address") == "10.0.0.123/24"
     page.goto(PREFIX + "/")
     page.evaluate("document.querySelector('[data-hsmx]').dataset.node = 'the other one'")
+    formed.verb_failover()
     page.locator("[data-hsmx][data-node^='aaaa']").wait_for()
 
 
@@ -144,8 +173,7 @@ def test_what_was_said_goes_when_the_role_changes(page: Any, formed: FakeAgent) 
     page.get_by_role("link", name="Fail over …").click()
     page.get_by_role("dialog").get_by_role("button", name="Fail over").click()
     page.get_by_text("gateway-b is active now.").wait_for()
-    page.wait_for_timeout(1500)
-    formed.role = "active"
+    formed.verb_failover()
     page.get_by_text("gateway-b is active now.").wait_for(state="detached")
 
 
@@ -169,10 +197,10 @@ def test_agent_goes_and_comes_back(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.route("**/status.json*", lambda route: route.fulfill(
         status=503, content_type="application/json",
-        body='{"page": "absent", "parts": {"headline": "<h1>not running</h1>"}}'))
+        body='{"page": "absent", "version": "absent", "parts": {"headline": "<h1>not running</h1>"}}'))
     page.get_by_role("heading", name="not running").wait_for()
     page.unroute("**/status.json*")
-    page.get_by_role("heading", name="This gateway is active").wait_for()
+    page.get_by_role("heading", name="gateway-a is active").wait_for()
 
 
 CUT_OFF = """() => [...document.querySelectorAll(".hsmx-scroll")]
@@ -191,7 +219,7 @@ def test_phone_has_no_sideways_scrolling(page: Any, formed: FakeAgent) -> None:
     target = Target("night", "mail", "m" * 60 + ".example.com", recipients=("n" * 60 + "@x.example",))
     formed.settings["notify"] = [target.as_dict()]
     for path in ("/", "/events", "/coverage", "/failover", "/networks", "/pppoe", "/pppoe/fibre", "/notifications",
-                 "/notifications/target/night"):  # fmt: skip
+                 "/?tab=settings", "/notifications/target/night"):  # fmt: skip
         page.goto(PREFIX + path)
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
@@ -210,60 +238,60 @@ def test_long_words_of_an_event_do_not_widen_a_phones_page(page: Any, formed: Fa
 
 
 def test_aliases_are_pasted_found_and_removed(page: Any, formed: FakeAgent) -> None:
-    page.goto(PREFIX + "/")
+    page.goto(SETTINGS)
     page.get_by_role("link", name="IP aliases and networks").click()
     page.get_by_text("Add many IP aliases").click()
-    page.get_by_label("One address on each line").fill("\n".join(f"10.50.0.{at + 1} room {at}" for at in range(200)))
+    page.get_by_label("One address per line").fill("\n".join(f"10.50.0.{at + 1} room {at}" for at in range(200)))
     form = page.locator("form[action$='/add/list']")
-    form.get_by_label("Port").select_option("lan0")
+    form.get_by_label("Interface", exact=True).select_option("lan0")
     form.get_by_role("button", name="Preview").click()
     page.get_by_text("200 IP aliases will be added").wait_for()
     form.get_by_role("button", name="Add").click()
     page.get_by_text("200 IP aliases, 0 routes").wait_for()
-    page.get_by_label("Show only").fill("room 150")
+    page.get_by_label("Filter").fill("room 150")
     page.keyboard.press("Enter")
     page.get_by_text("1 entry").wait_for()
     page.get_by_label("Remove 10.50.0.151/32").check()
-    page.get_by_role("button", name="Remove what is ticked").click()
+    page.get_by_role("button", name="Remove selected").click()
     page.get_by_text("199 IP aliases").wait_for()
     assert formed.settings is not None and len(formed.settings["aliases"]) == 199
 
 
 def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any, formed: FakeAgent) -> None:
-    page.goto(PREFIX + "/")
+    page.goto(SETTINGS)
     page.get_by_role("link", name="PPPoE connections").click()
     page.get_by_text("Add a connection").click()
     for label, text in (("Name", "fibre"), ("User name", "hotel"), ("Password", "geheim")):
         page.get_by_label(label, exact=True).fill(text)
-    page.get_by_label("Port").select_option("spare0")
+    page.get_by_label("Interface", exact=True).select_option("spare0")
     page.get_by_role("button", name="Add").click()
     page.get_by_role("heading", name="fibre").wait_for()
     assert "geheim" not in page.content()
     page.get_by_role("button", name="Disconnect fibre").click()
-    page.get_by_text("fibre is disconnected until the role moves").wait_for()
+    page.get_by_text("fibre is disconnected until you connect it").wait_for()
     page.get_by_role("link", name="Change fibre").click()
-    page.get_by_label("Switched on").uncheck()
+    page.get_by_label("Enabled").uncheck()
     page.get_by_role("button", name="Save").click()
-    page.get_by_text("switched off").wait_for()
+    page.get_by_text("· disabled").wait_for()
     assert formed.settings is not None and formed.settings["pppoe"][0]["password"] == "", "the agent keeps what it has"
     page.get_by_role("link", name="Change fibre").click()
     page.get_by_role("button", name="Remove fibre").click()
-    page.get_by_text("There is none yet.").wait_for()
+    page.get_by_text("There are no PPPoE connections yet.").wait_for()
     assert not page.complaints
 
 
 def test_somebody_is_told_of_alarms_and_that_is_tested(page: Any, formed: FakeAgent) -> None:
-    page.goto(PREFIX + "/")
+    page.goto(SETTINGS)
     page.get_by_role("link", name="Notifications").click()
-    page.get_by_text("Nobody is told of alarms yet").wait_for()
-    page.get_by_text("Add an e-mail").click()
+    page.get_by_text("Nobody is notified of alarms yet").wait_for()
+    page.get_by_text("Add e-mail recipients").click()
     form = page.locator("form[action$='/notifications/mail']")
     for label, text in (("Name", "night"), ("Mail server", "mail.example.com"), ("Sender", "g@example.com"),
                         ("User name", "gateway"), ("Password", "geheim")):  # fmt: skip
         form.get_by_label(label, exact=True).fill(text)
     form.get_by_label("Recipients").fill("night@")
     form.get_by_role("button", name="Add").click()
-    page.get_by_text("'night@' is no e-mail address.").wait_for()
+    page.get_by_text("'night@' is not a valid e-mail address.").wait_for()
     form.get_by_label("Recipients").fill("night@example.com")
     form.get_by_label("Password", exact=True).fill("geheim")
     form.get_by_role("button", name="Add").click()
@@ -274,5 +302,5 @@ def test_somebody_is_told_of_alarms_and_that_is_tested(page: Any, formed: FakeAg
     page.get_by_text("not delivered. mail.example.com refuses the connection.").wait_for()
     page.get_by_role("link", name="Change night").click()
     page.get_by_role("button", name="Remove night").click()
-    page.get_by_text("Nobody is told of alarms yet").wait_for()
+    page.get_by_text("Nobody is notified of alarms yet").wait_for()
     assert not [one for one in page.complaints if "422" not in one], "422: the form that was not complete"

@@ -72,7 +72,7 @@ def test_create_with_everything(app: Flask, agent: FakeAgent) -> None:
 
 @pytest.mark.parametrize(
     ("virtual_ip", "message"),
-    [("10.0.0.100/24", "ADDRESS/PREFIX@PORT"), ("10.0.0.0/24@lan0", "address of its network"),
+    [("10.0.0.100/24", "ADDRESS/PREFIX@"), ("10.0.0.0/24@lan0", "address of its network"),
      ("10.0.0.100@lan0", "prefix length"), ("10.0.0.100/24@lan0,shiny", "no option shiny"), ("@", "ADDRESS/PREFIX")],
 )
 def test_create_with_a_wrong_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
@@ -147,8 +147,9 @@ def test_status(app: Flask, formed: FakeAgent) -> None:
     formed.alarms = [{"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.",
                       "since_s": 3}]
     text = run(app, "status").stdout
-    for part in ("This gateway is active: it answers on 10.0.0.100.", "The other one, gateway-b, stands by.",
-                 "Would a fail-over work now? No.", "sync: works", "! The sync cable is cut. Mend it.",
+    for part in ("gateway-a is active.", "(1 day 2 h), because an operator requested a failover.",
+                 "gateway-a answers on 10.0.0.100. gateway-b is passive.",
+                 "Would a failover work now? No.", "sync: up", "! The sync cable is cut. Mend it.",
                  "not replicated"):
         assert part in text
 
@@ -165,9 +166,9 @@ def test_status_of_the_data(app: Flask, formed: FakeAgent) -> None:
 def test_status_of_a_first_copy(app: Flask, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.data = following_status(
-        step="copies the other gateway's data", done=1200, total=50000, copying=True, under_way=True)
+        step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True)
     text = run(app, "database", "status").stdout
-    assert "i The first copy is under way: this gateway copies the other gateway's data." in text
+    assert "i The initial copy is in progress. Copying the other gateway's data." in text
     assert "1,200 of 50,000 rows" in text
 
 
@@ -180,7 +181,7 @@ def test_status_of_data_that_is_not_shared(app: Flask, agent: FakeAgent) -> None
 
 
 def test_status_alone(app: Flask, agent: FakeAgent) -> None:
-    assert "works alone" in run(app, "status").stdout
+    assert "not in a cluster" in run(app, "status").stdout
 
 
 def test_agent_absent(app: Flask) -> None:
@@ -246,7 +247,7 @@ def test_preflight(app: Flask, agent: FakeAgent) -> None:
 def test_settings(app: Flask, formed: FakeAgent) -> None:
     assert answer(app, "settings") == formed.verb_settings()
     text = run(app, "settings").stdout
-    assert "10.0.0.100/24 on lan0" in text and "Synchronisation, gateway-b" in text
+    assert "10.0.0.100/24 on lan0" in text and "Sync link, gateway-b" in text
 
 
 def test_edits(app: Flask, formed: FakeAgent) -> None:
@@ -313,10 +314,10 @@ def test_agent_is_started_with_its_configuration(make_app: Any, monkeypatch: pyt
 
 def test_quarantine_lists_what_waits_and_where_else(app: Flask, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, kept_row(1), kept_row(2))
-    assert "Nothing waits in quarantine." in run(app, "database", "quarantine").stdout
+    assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
     text = run(app, "database", "quarantine", "--on", "gateway-b").stdout
-    assert "1: voucher 8841 created 11:02:13 on gateway-b" in text and "2 changes wait." in text
+    assert "1: voucher 8841 created 11:02:13 on gateway-b" in text and "2 changes are in quarantine." in text
     assert answer(app, "database", "quarantine", "--on", "gateway-b")["total"] == 2
     row = run(app, "database", "quarantine", "--on", "gateway-b", "--row", "1").stdout
     assert "minutes: before – | after 60" in row
@@ -345,11 +346,11 @@ def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None
     formed.keep(OWN_ID, kept_row(1))
     formed.conflict_of[1] = conflict_of(seen="")
     result = run(app, "database", "reapply", "1")
-    assert result.exit_code == 1 and "≠ minutes: quarantined 60 | present 90" in result.stderr
+    assert result.exit_code == 1 and "≠ minutes: quarantined 60 | current 90" in result.stderr
     result = run(app, "database", "reapply", "1", "--json")
     assert json.loads(result.stdout)["error"]["present"]["minutes"] == "90"
     assert answer(app, "database", "reapply", "1", "--overwrite") == {"made": True}
-    assert "0 rows are discarded" in run(app, "database", "discard", "1").stdout
+    assert "0 changes were discarded" in run(app, "database", "discard", "1").stdout
 
 
 def test_verify_tells_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -367,7 +368,7 @@ def test_replace(app: Flask, formed: FakeAgent) -> None:
     assert formed.peer is not None
     formed.peer["role"] = "unknown"
     text = run(app, "replace").stdout
-    assert "gateway-b is forgotten" in text and CODE in text
+    assert "gateway-b was removed" in text and CODE in text
 
 
 # ---- signals ----
@@ -384,7 +385,7 @@ def test_watch_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) 
         assert seen == []
         result = run(app, "watch", "--once", "--after", "5")
     assert [number for _kind, number in seen] == list(range(6, 121)) and "120" in result.stdout.splitlines()[-1]
-    assert "Alarm: heartbeats over Synchronisation: Event 118" in result.stdout
+    assert "Alarm: heartbeats over Sync link: Event 118" in result.stdout
 
 
 def test_events_have_signals_of_their_own(app: Flask, formed: FakeAgent) -> None:

@@ -42,7 +42,7 @@ def test_the_port_of_this_page_is_proposed(client: Any, agent: FakeAgent, base: 
 def test_create(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
     assert answer.status_code == 200 and answer.headers["Cache-Control"] == "no-store"
-    assert CODE in answer.text and 'data-countdown="600"' in answer.text and "192.168.254.1" in answer.text
+    assert CODE in answer.text and 'data-left="600"' in answer.text and "192.168.254.1" in answer.text
     _verb, arguments = next(call for call in agent.calls if call[0] == "create")
     assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
     assert not answer.headers.getlist("Set-Cookie")
@@ -81,7 +81,7 @@ def test_join(client: Any, agent: FakeAgent) -> None:
         "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"},
                  "backup": {"port": "back0", "address": "172.31.0.1/30"}}})
     page = client.get(PREFIX + "/").text
-    assert "joined the cluster of gateway-b" in page and "This gateway stands by." in page
+    assert "joined the cluster of gateway-b" in page and "gateway-b is active" in page
 
 
 def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, agent: FakeAgent) -> None:
@@ -100,7 +100,7 @@ def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, age
         ("address", "http://10.0.0.1/peer?x=1", "not an IP address"),
         ("code", "", "required"),
         ("sync-address", "", "Enter the address"),
-        ("sync-port", "eth99", "no port named"),
+        ("sync-port", "eth99", "no interface named"),
         ("backup-port", "back0", "Enter the address on back0"),
     ],
 )
@@ -148,11 +148,11 @@ def test_join_without_answer(client: Any, agent: FakeAgent) -> None:
 
 
 def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any, agent: FakeAgent) -> None:
-    assert "No longer wait" not in client.get(PREFIX + "/").text
+    assert "Cancel joining" not in client.get(PREFIX + "/").text
     agent.alarms = [{"key": "joining", "severity": "warning", "text": "The last answer is missing.", "remedy": "Wait.",
                      "since_s": 3}]
     page = client.get(PREFIX + "/").text
-    assert "The last answer is missing." in page and "No longer wait" in page
+    assert "The last answer is missing." in page and "Cancel joining" in page
     force = re.search(r'<input type="hidden" name="force" value="(\w+)">', page)
     answer = client.post(PREFIX + "/leave", data={"force": force and force[1]}, follow_redirects=True)
-    assert ("leave", {"force": True}) in agent.calls and "This gateway no longer waits to join." in answer.text
+    assert ("leave", {"force": True}) in agent.calls and "Joining is cancelled." in answer.text

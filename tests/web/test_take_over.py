@@ -25,7 +25,7 @@ def holding(formed: FakeAgent) -> FakeAgent:
 
 def test_there_is_nothing_to_end_where_nothing_is_held(client: Any, formed: FakeAgent) -> None:
     assert PAGE not in client.get(PREFIX + "/").text
-    assert "does not wait for the other one" in client.get(PAGE).text
+    assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
     assert answer.status_code >= 400 and not formed.taken_over_by
 

@@ -179,6 +179,7 @@
 
   // Returns whether it is worth looking again soon.
   async function refresh() {
+    if (isAwaited()) return false;
     const due = inside && (inside.open || performance.now() > figuresAt);
     const news = await ask(`seen=${seen}${due ? `&figures=${inside.open ? "all" : ""}` : ""}`, 5000);
     const here = root.dataset.page;
