@@ -1,0 +1,244 @@
+"""Settings on trial, and going back to a revision: two whole agents, and a clock that the test turns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster import user
+from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.linux import clock
+from flask_hsmx_cluster.settings import trial
+from tests.unit.gateways import Gateway, Stop, World, deliver, full_disk, hold_s
+
+FORMER, NEW = 3, 9
+Wait = Callable[[float], None]
+
+
+@pytest.fixture
+def wait(monkeypatch: pytest.MonkeyPatch) -> Wait:
+    """Stop the trial's clock, and return what lets time pass."""
+    now = [clock.boot_time_s()]
+    for module in (clock, trial):
+        monkeypatch.setattr(module, "boot_time_s", lambda: now[0])
+    return lambda seconds: now.__setitem__(0, now[0] + seconds)
+
+
+def save(gateway: Gateway, boot_hold_s: int = NEW, **how: Any) -> dict[str, Any]:
+    held = gateway.service.settings()
+    held["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
+    with user.acting("anna"):
+        return gateway.service.propose(held["settings"], held["revision"], **how)
+
+
+def tick(*gateways: Gateway) -> None:
+    for gateway in gateways:
+        gateway.service.periodic_jobs()[trial.JOB][1]()
+
+
+def waiting(gateway: Gateway) -> Any:
+    return gateway.service.status()["cluster"]["unconfirmed"]
+
+
+def agree(world: World, boot_hold_s: int) -> bool:
+    deliver(world.a), deliver(world.b)
+    a, b = world.a.store.heads(), world.b.store.heads()
+    assert a and b and a.applied == b.applied and not a.conflict and not b.conflict
+    return hold_s(world.a) == hold_s(world.b) == boot_hold_s
+
+
+@pytest.mark.parametrize("saver", "AB")
+def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, saver: str) -> None:
+    answer = save(world.gateways[saver], confirm_within_s=60)
+    expected = {"revision": answer["revision"], "left_s": 60, "user": "anna", "on_both": True}
+    assert expected.items() <= waiting(world.a).items() and waiting(world.a) == waiting(world.b)
+    wait(59)
+    tick(world.a, world.b)
+    assert hold_s(world.a) == hold_s(world.b) == NEW
+    wait(1)
+    tick(world.a, world.b)
+    assert hold_s(world.a) == hold_s(world.b) == FORMER
+    for gateway in (world.a, world.b):
+        assert gateway.event_kinds().count("settings_reverted") == 1 and waiting(gateway) is None
+        assert gateway.service.status()["cluster"]["reverted"]["revision"] == answer["revision"]
+        newest = gateway.service.revisions()["revisions"][0]
+        assert (newest["automatic"], newest["user"]) == (True, "")
+        assert gateway.service.periodic_jobs()[trial.JOB][0]() == trial.DORMANT_S
+    with pytest.raises(RequestRefused, match="is up"):
+        world.b.service.confirm_settings(answer["revision"])
+
+
+@pytest.mark.parametrize("where", "AB")
+def test_a_confirmation_on_either_gateway_counts(world: World, wait: Wait, where: str) -> None:
+    number = save(world.a, confirm_within_s=60)["revision"]
+    with user.acting("bert"):
+        for _ in range(2):
+            assert world.gateways[where].service.confirm_settings(number) == {"revision": number, "delivered": True}
+    wait(100)
+    tick(world.a, world.b)
+    assert agree(world, NEW)
+    for gateway in (world.a, world.b):
+        assert [event["user"] for event in gateway.store.events() if event["kind"] == "settings_confirmed"] == ["bert"]
+
+
+def test_a_restart_of_both_agents_keeps_the_deadline(world: World, wait: Wait) -> None:
+    save(world.a, confirm_within_s=60)
+    wait(40)
+    world.restart("A"), world.restart("B")
+    assert waiting(world.a)["left_s"] == waiting(world.b)["left_s"] == 20
+    wait(25)
+    tick(world.b)
+    assert hold_s(world.a) == hold_s(world.b) == FORMER
+
+
+def test_gateways_that_are_cut_off_revert_alone_without_a_conflict(world: World, wait: Wait) -> None:
+    save(world.a, confirm_within_s=60)
+    world.cut = True
+    wait(65)
+    tick(world.b)
+    assert (hold_s(world.a), hold_s(world.b)) == (NEW, FORMER)
+    tick(world.a)
+    world.cut = False
+    assert agree(world, FORMER)
+
+
+@pytest.mark.parametrize("later_change", [False, True])
+def test_a_gateway_that_was_dead_asks_before_it_reverts(world: World, wait: Wait, later_change: bool) -> None:
+    save(world.a, confirm_within_s=60)
+    world.cut = True
+    assert not (save(world.b, 10) if later_change else world.b.service.confirm_settings())["delivered"]
+    wait(600)
+    tick(world.restart("A"))
+    assert hold_s(world.a) == NEW
+    world.cut = False
+    tick(world.a)
+    assert waiting(world.a) is None and agree(world, 10 if later_change else NEW)
+
+
+def test_a_passive_gateway_leaves_it_to_an_active_one_that_it_hears_but_cannot_ask(
+    world: World, wait: Wait, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer = {"role": "active", "revision": save(world.a, confirm_within_s=60)["revision"]}
+    seen = world.b.heartbeat.snapshot()
+    monkeypatch.setattr(world.b.heartbeat, "snapshot", lambda: {**seen, "peer": peer})
+    world.cut = True
+    wait(100)
+    tick(world.b)
+    assert hold_s(world.b) == NEW
+    peer["revision"] += 1
+    tick(world.b)
+    assert hold_s(world.b) == FORMER
+
+
+@pytest.mark.parametrize("message", range(1, 6))
+def test_the_saving_agent_may_die_at_any_step(world: World, wait: Wait, message: int) -> None:
+    tap, world.tap = world.tap, Stop(message, delivered=True)
+    with pytest.raises(Stop.Died):
+        save(world.a, confirm_within_s=60)
+    world.tap, world.cut = tap, True
+    wait(100)
+    tick(world.b)
+    assert hold_s(world.b) == FORMER
+    world.cut = False
+    tick(world.restart("A"))
+    assert agree(world, FORMER)
+
+
+def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> None:
+    world.cut = True
+    assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
+    world.cut = False
+    wait(20)
+    tick(world.a), deliver(world.a)
+    assert waiting(world.a)["on_both"] and waiting(world.b)["left_s"] == 40
+    assert world.b.service.settings()["user"] == world.b.store.events()[0]["user"] == "anna"
+
+
+def test_a_peer_without_trials_gets_the_way_back_as_a_revision(world: World, wait: Wait) -> None:
+    del world.b.service._rpc._handlers["trial"]
+    assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
+    wait(60)
+    tick(world.a)
+    assert hold_s(world.a) == hold_s(world.b) == FORMER
+
+
+@pytest.mark.parametrize("boot_hold_s", [NEW, 10])
+def test_a_plain_save_is_for_good(world: World, wait: Wait, boot_hold_s: int) -> None:
+    save(world.a, confirm_within_s=60)
+    save(world.b, boot_hold_s)
+    wait(100)
+    tick(world.a, world.b)
+    assert agree(world, boot_hold_s)
+
+
+def test_a_refused_second_change_leaves_the_first_on_trial(world: World, wait: Wait) -> None:
+    save(world.a, confirm_within_s=60)
+    world.a.heartbeat.refuse = "The kernel refused."
+    with pytest.raises(ClusterError):
+        save(world.a, 10, confirm_within_s=600)
+    world.a.heartbeat.refuse = ""
+    wait(60)
+    tick(world.a)
+    assert agree(world, FORMER)
+
+
+def test_a_full_disk_saves_nothing_without_its_way_back(world: World) -> None:
+    with full_disk(world.a.store), pytest.raises(ClusterError):
+        save(world.a, confirm_within_s=60)
+    assert agree(world, FORMER)
+
+
+def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wait) -> None:
+    held = world.a.service.settings()
+    addresses = {world.a.store.node_id: ["10.0.0.11/24"], world.b.store.node_id: ["10.0.0.12/24"]}
+    wanted = {**held["settings"], "interfaces": [{"port": "lan0", "addresses": addresses}]}
+    answer = world.a.service.propose(wanted, held["revision"], confirm_within_s=60)
+    assert answer["unconfirmed"]["moves_back"] == {"10.0.0.11": "10.0.0.1", "10.0.0.12": "10.0.0.2"}
+    wait(60)
+    tick(world.a)
+    assert [one.heartbeat.own_ports[0]["addresses"] for one in (world.a, world.b)] == [["10.0.0.1/24"], ["10.0.0.2/24"]]
+
+
+def test_undo_now(world: World) -> None:
+    save(world.a, confirm_within_s=60)
+    world.b.service.revert_settings()
+    assert agree(world, FORMER) and waiting(world.a) is None
+    with pytest.raises(RequestRefused, match="No settings are waiting"):
+        world.a.service.confirm_settings()
+
+
+@pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
+def test_an_unreadable_trial_of_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
+    with pytest.raises(ClusterError, match="cannot be read"):
+        world.a.service._rpc.ask("trial", **junk)
+
+
+def test_a_dry_run_changes_nothing(world: World) -> None:
+    found = save(world.a, dry_run=True)
+    assert found["differences"] == [{"label": "Start-up delay", "before": "3 s", "after": "9 s"}]
+    assert agree(world, FORMER)
+
+
+def test_going_back_restores_a_password_that_is_never_shown(world: World) -> None:
+    for password in ("first secret", "second secret"):
+        held = world.a.service.settings()
+        line = {"name": "dsl", "port": "lan0", "user": "hotel", "password": password}
+        number = world.a.service.propose({**held["settings"], "pppoe": [line]}, held["revision"])["revision"]
+    listed = world.b.service.revisions(limit=2)
+    assert listed["more"] and "secret" not in str(listed)
+    assert [line["label"] for line in listed["revisions"][0]["differences"]] == ["Password of dsl"]
+    assert world.b.service.restore_revision(number - 1)["revision"] == number + 1
+    assert world.a.store.heads().applied.settings.pppoe[0].password == "first secret"
+
+
+def test_a_revision_with_other_gateways_is_not_restored(world: World) -> None:
+    with pytest.raises(RequestRefused, match="from before B joined"):
+        world.a.service.restore_revision(1)
+    with pytest.raises(RequestRefused, match="does not have revision 77"):
+        world.a.service.restore_revision(77)
+    world.cut = True
+    world.a.service.replace()
+    with pytest.raises(RequestRefused, match="names the gateway B, which has since been replaced"):
+        world.a.service.restore_revision(2)

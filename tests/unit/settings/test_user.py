@@ -1,0 +1,49 @@
+"""Events and revisions have the name of the user who caused them, on both gateways."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster import user
+from flask_hsmx_cluster.decision.active import GRANTED_WORDS
+from flask_hsmx_cluster.decision.model import HandoverReason
+from tests.unit.gateways import Gateway, World
+
+REQUESTED = f"Became active in term 2: {GRANTED_WORDS[HandoverReason.REQUEST]}"
+
+
+def user_of(gateway: Gateway, kind: str, text: str) -> str:
+    """Store an event as the heartbeat loop's writer does, without a user."""
+    gateway.store.store_event(kind, "info", text, [])
+    return gateway.store.events()[0]["user"]
+
+
+def test_a_revision_and_its_events_have_the_name(world: World) -> None:
+    with user.acting("Zoë <b>"):
+        world.edited("B", boot_hold_s=9)
+    for gateway in (world.restart("A"), world.b):
+        assert gateway.store.events()[0]["user"] == gateway.service.settings()["user"] == "Zoë <b>"
+    world.edited("A", boot_hold_s=8)
+    assert [one["user"] for one in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
+
+
+@pytest.mark.parametrize("asked", "AB")
+def test_the_events_of_a_failover_have_the_name_once(world: World, asked: str) -> None:
+    with user.acting("anna"):
+        world.gateways[asked].service.failover()
+    assert user_of(world.a, "passive", REQUESTED) == user_of(world.b, "active", REQUESTED) == "anna"
+    assert user_of(world.b, "active", REQUESTED) == ""
+
+
+def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
+    with user.acting("anna"):
+        world.a.service.maintenance(True)
+    assert user_of(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
+    assert user_of(world.a, "maintenance", "Maintenance has begun") == "anna"
+
+
+@pytest.mark.parametrize(("given", "kept"), [
+    ("a" * 1000, "a" * 64), ("an\nna\x1b", "an na"), ("\ud800x", "x"), (None, ""), (["anna"], ""),
+])  # fmt: skip
+def test_a_name_is_one_bounded_line(given: object, kept: str) -> None:
+    assert user.cleaned(given) == kept

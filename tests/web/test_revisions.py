@@ -1,0 +1,182 @@
+"""Review, confirmation and revisions on the pages, by REST and on the command line, with real agents behind them."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import signals
+from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.errors import ConfigError
+from flask_hsmx_cluster.settings import differences
+
+from ..unit.gateways import LAN_ADDRESS, World, hold_s, in_memory, without_real_links
+from .conftest import PREFIX
+from .fake_agent import FakeAgent
+
+FORM = {
+    "enabled": "y", "vip0-address": f"{LAN_ADDRESS}/24", "vip0-port": "lan0", "heartbeat_ms": "100", "ping_pongs": "5",
+    "lease_s": "2", "boot_hold_s": "9", "announce_refresh_s": "100", "stale_wait": "60", "preferred_delay_min": "10",
+    "base_revision": "2",
+    **{f"{kind}-{column}-{field}": value for kind, net in (("sync", 9), ("backup", 8))
+       for column, host in (("mine", 1), ("other", 2))
+       for field, value in (("port", f"{kind}0"), ("address", f"10.{net}.0.{host}/24"))},
+}  # fmt: skip
+MOVED = {**FORM, "vip0-address": "10.0.0.111/24"}
+API = {"X-HSMX-Cluster": "1"}
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
+    """Gateway A answers on the control socket. It has no heartbeat loop, so the rest of its status is a fake's."""
+    without_real_links(monkeypatch)
+    with in_memory() as root:
+        world, fake = World(root), FakeAgent()
+        world.form(), fake.form()
+        status = world.a.service.status
+        monkeypatch.setattr(world.a.service, "status", lambda: {**fake.verb_status(), "cluster": status()["cluster"]})
+        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.service)
+        server.start()
+        yield world
+        server.stop()
+        world.close()
+
+
+@pytest.fixture
+def app(make_app: Callable[..., Flask]) -> Flask:
+    return make_app(WTF_CSRF_ENABLED=False, user=lambda: "anna <i>")
+
+
+def text(response: Any) -> str:
+    return " ".join(html.unescape(re.sub("<[^>]+>", "", response.text)).split())
+
+
+def hidden(response: Any) -> dict[str, str]:
+    fields = re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', response.text)
+    return {name: html.unescape(value) for name, value in fields}
+
+
+def unconfirmed(world: World) -> Any:
+    return world.b.service.settings()["unconfirmed"]
+
+
+def test_review_save_and_confirm(client: Any, world: World) -> None:
+    review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
+    assert "Start-up delay 3 s → 9 s" in text(review) and "Heartbeat" not in text(review) and hold_s(world.a) == 3
+    assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden(review), "action": "edit"}).text
+    client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
+    assert hold_s(world.b) == 9 and unconfirmed(world)["within_s"] == 60
+    for path in ("/", "/revisions", "/networks"):
+        page = client.get(PREFIX + path)
+        assert "Keep the new settings?" in text(page) and "saved by anna <i>" in text(page)
+    done = client.post(f"{PREFIX}/revisions/confirm", data=hidden(page), follow_redirects=True)
+    assert done.request.path == f"{PREFIX}/networks" and "Revision 3 is confirmed" in text(done)
+    assert "Keep the new settings?" not in text(done) and unconfirmed(world) is None
+
+
+def test_a_plain_post_saves_for_good(client: Any, world: World) -> None:
+    client.post(f"{PREFIX}/", data={**FORM, "action": "save"})
+    assert hold_s(world.b) == 9 and unconfirmed(world) is None
+
+
+@pytest.mark.parametrize("action", ["preview", "review", "try"])
+def test_the_new_address_is_linked_if_the_own_one_goes(client: Any, world: World, action: str) -> None:
+    page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")
+    assert f"You are connected through {LAN_ADDRESS}" in text(page) and hold_s(world.a) == 3
+    assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
+
+
+def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: World) -> None:
+    client.post(f"{PREFIX}/", data={**MOVED, "action": "try"})
+    page = client.get(f"{PREFIX}/revisions", base_url="http://10.0.0.111")
+    assert f'data-back="http://{LAN_ADDRESS}{PREFIX}/"' in page.text
+    undone = client.post(f"{PREFIX}/revisions/revert", data={"revision": "3", "next": "//elsewhere.example/"})
+    assert undone.location == f"{PREFIX}/" and hold_s(world.b) == 3
+
+
+@pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
+def test_there_is_no_preview_of_what_cannot_be_saved(client: Any, world: World, change: dict[str, str]) -> None:
+    assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
+
+
+def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
+    form = {**FORM, "base_revision": "1", "sync-mine-address": "192.168.254.1/30", "action": "apply",
+            "sync-other-address": "192.168.254.2/30"}  # fmt: skip
+    page = client.post(f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name},
+                       follow_redirects=True)  # fmt: skip
+    assert formed.revision == 2 and "cannot undo a change automatically" in text(page)
+
+
+def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
+    client.post(f"{PREFIX}/", data={**FORM, "action": "save"})
+    listed = text(client.get(f"{PREFIX}/revisions"))
+    assert "Saved by anna <i> on A" in listed and "3 s → 9 s" in listed and "from before B joined" in listed
+    assert listed.count("Go back to this one") == 1
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    assert "Go back to" not in text(viewer.get(f"{PREFIX}/revisions"))
+    assert {viewer.post(f"{PREFIX}/revisions/{path}").status_code for path in ("2", "confirm", "revert")} == {403}
+    review = client.get(f"{PREFIX}/revisions/2")
+    assert "9 s → 3 s" in text(review)
+    client.post(f"{PREFIX}/revisions/2", data=hidden(review))
+    assert hold_s(world.b) == 3 and unconfirmed(world)["revision"] == 4
+    assert client.post(f"{PREFIX}/revisions/2", data=hidden(review)).status_code == 409
+    assert client.get(f"{PREFIX}/revisions/1").status_code == 409
+
+
+def test_rest(client: Any, world: World) -> None:
+    def post(path: str, **body: Any) -> Any:
+        return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
+
+    settings, saved = client.get(f"{PREFIX}/api/settings").json["settings"], []
+    settings["advanced"]["boot_hold_s"] = 9
+    with signals.settings_saved.connected_to(lambda _app, revision: saved.append(revision)):
+        assert post("settings", settings=settings, base_revision=2, dry_run=True).json["differences"]
+        assert post("settings", settings=settings, base_revision=2, confirm_within_s=9).status_code == 409
+        assert post("settings", settings=settings, base_revision=2, confirm_within_s=90).json["unconfirmed"]
+    assert saved == [3] and post("settings/confirm").json == {"revision": 3, "delivered": True}
+    assert client.get(f"{PREFIX}/api/revisions?limit=1").json["revisions"][0]["user"] == "anna <i>"
+    assert post("revisions/restore", revision=2).json["revision"] == 4 and unconfirmed(world) is None
+
+
+def test_command_line(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SUDO_USER", "carla")
+    assert "Start-up delay: 3 s -> 9 s" in run("settings", "--set", "boot_hold_s=9", "--dry-run").output
+    assert "settings confirm" in run("settings", "--set", "boot_hold_s=9", "--confirm-within", "2min").output
+    assert unconfirmed(world)["within_s"] == 120 and "saved by carla" in run("settings").output
+    assert "Revision 3 is confirmed" in run("settings", "confirm").output
+    assert "Revision 3 (in force)" in run("settings", "revisions").output
+    run("settings", "restore", "2", "--confirm-within", "60")
+    assert hold_s(world.b) == 3
+    run("settings", "revert")
+    assert hold_s(world.b) == 9 and '"refused"' in run("settings", "revert", "--json", code=1).output
+    run("settings", "--dry-run", code=2)
+
+
+def test_flask_logins_user_is_the_default(make_app: Callable[..., Flask], world: World) -> None:
+    flask_login = pytest.importorskip("flask_login")
+    app = make_app()
+    present = type("User", (flask_login.UserMixin,), {"id": 7, "email": "dora@hotel.example"})()
+    flask_login.LoginManager(app).request_loader(lambda _request: present)
+    app.test_client().post(f"{PREFIX}/api/failover", json={}, headers=API)
+    assert world.b.store.attribution.user_of("handover_failed", "") == "dora@hotel.example"
+
+
+def test_a_failing_user_callable_stops_nothing(make_app: Callable[..., Flask], world: World) -> None:
+    client = make_app(user=lambda: 1 / 0).test_client()
+    assert client.post(f"{PREFIX}/api/failover", json={}, headers=API).status_code == 200
+    with pytest.raises(ConfigError, match="user must be a callable"):
+        make_app(user="anna")
+
+
+def test_an_alias_that_goes_is_followed_by_the_virtual_ip_of_its_interface() -> None:
+    vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
+    aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
+    found = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
+    assert found["10.1.0.89"] == "10.1.0.100" and len(found) == differences.MAX_MOVES
