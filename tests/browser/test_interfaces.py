@@ -38,8 +38,8 @@ def site(tmp_path: Path) -> Iterator[str]:
 def test_fetched_corrected_saved_and_read_back(browser: Any, site: str, view: str, script: bool) -> None:
     page = logged_in(browser, site, **VIEWS[view])
     if not script:  # the page is measured by scripts of its own, so that only ours is kept away
-        page.route("**/cluster.js", lambda route: route.abort())
-    page.goto(site + CLUSTER)
+        page.route("**/*.js", lambda route: route.abort())
+    page.goto(f"{site}{CLUSTER}?tab=settings")
     page.fill("#vip1-address", "half typed")
     page.focus("button[value=fetch_interfaces]")
     page.keyboard.press("Enter")
@@ -55,6 +55,10 @@ def test_fetched_corrected_saved_and_read_back(browser: Any, site: str, view: st
     page.wait_for_selector("#interfaces-1-other-messages:has-text('is in use')")
     assert page.input_value("#interfaces-0-other") == "10.0.0.2/24" and not flaws(page)
     page.fill("#interfaces-1-other", "203.0.113.3/29")
+    if not script:
+        page.click("button:text-is('Save')")
+    page.wait_for_selector(".hsmx-changes ins:text-is('203.0.113.3/29')")
+    assert not flaws(page)
     page.click("button:text-is('Save')")
     page.wait_for_selector("text=wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing")
     assert page.get_by_text("lan0: gateway-b has 10.0.0.2/24.").count() == 1 and not flaws(page)

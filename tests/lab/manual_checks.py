@@ -73,7 +73,7 @@ def shut(gateway: Gateway, interface: str, match: str) -> Iterator[None]:
 def missed(pair: Pair, interface: str, match: str, port: str) -> None:
     """Demand that the pages of both name a port of the passive gateway that is shut."""
     active, passive = pair.both()
-    words = f"{name(active)} does not reach {name(passive)} at {address(passive, interface)}, {port}"
+    words = f"{name(active)} cannot reach {name(passive)} at {address(passive, interface)}, {port}"
     if "udp" in match:
         words = (f"Heartbeats from {name(active)} to {name(passive)} do not arrive at {address(passive, interface)}, "
                  f"{port}")  # fmt: skip

@@ -77,7 +77,9 @@ class Pair:
     def save(self, gateway: Gateway, **typed: str | bool) -> Page:
         """Save the cluster settings on a gateway, and demand that they are in force on both."""
         page = self.open(gateway).press("Save", **typed)
+        page = page.press("Save") if "Review the changes" in page.text else page  # unless nothing changes
         assert page.status == 200 and "in force on both gateways" in page.text, page.text
+        keep(page)
         return page
 
     def check(self, gateway: Gateway) -> str:
@@ -110,6 +112,12 @@ class Pair:
         gateway.start_web()
         gateway.start_agent()
         gateway.wait_until_ready()
+
+
+def keep(page: Page) -> None:
+    """Confirm the settings that were just saved, if the page asks for that."""
+    if "Keep the new settings?" in page.text:
+        assert "is confirmed and stays in force" in page.press("Keep the settings").text
 
 
 def address(gateway: Gateway, port: str) -> str:

@@ -67,7 +67,7 @@ def renew(pair: Pair) -> Renewal:
     second, first = pair.both()
     seen = Renewal(first, second, shown(pair))
     with Visitor(pair.lab.client, VIRTUAL_IP) as guests:
-        pair.open(second, GUIDE).press("Begin: Renew the certificates")
+        pair.open(second, GUIDE).press("Start: Renew the certificates")
         seen.new[first.name] = install(pair, first)
         seen.installed, seen.too_early = shown(pair), offers_fail_over(pair.open(second, GUIDE))
         pair.machines.reboot(first)
@@ -80,8 +80,8 @@ def renew(pair: Pair) -> Renewal:
         seen.new[second.name] = install(pair, second)
         pair.machines.reboot(second)
         seen.active.append(pair.both()[0])
-        wait_until(lambda: "Done: both gateways show" in pair.open(first, GUIDE).text)
+        wait_until(lambda: "Done: both gateways serve" in pair.open(first, GUIDE).text)
     seen.done, seen.guests = shown(pair), guests.seen
     seen.said = pair.open(first, GUIDE).text
-    pair.open(first, GUIDE).press("Close it")
+    pair.open(first, GUIDE).press("Close")
     return seen

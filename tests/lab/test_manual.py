@@ -94,7 +94,7 @@ def test_we_need_to_open_a_few_ports_on_the_firewall(pair: Pair) -> None:
         assert f"{port}" in seen.text, seen.text
     assert pair.forming.joined.status == 200, "the same settings, and the ports are open"
     for gateway in pair.both():
-        assert "✓ The ports between the gateways are open in both directions" in pair.check(gateway)
+        assert "✓ The cluster's TCP/UDP ports are open in both directions" in pair.check(gateway)
 
 
 def test_we_refer_to_firewall(pair: Pair) -> None:
@@ -170,7 +170,7 @@ def test_we_strongly_recommend_source_address_validation_preferably_single_addre
         rules = [row for row in pair.open(gateway, FIREWALL).rows() if len(row) > 4 and row[4].startswith("Cluster:")]
         sources = {row[3] for row in rules}
         assert sources == known
-    warning = "5432/tcp (the database) is open to 10.99.0.0/24"
+    warning = "Open to a whole address range: 5432/tcp (database)"
     assert warning not in pair.open(active, f"{CLUSTER}firewall").text
     pair.open(active, FIREWALL).press(
         "Add the rule", action="allow", protocol="tcp", port="5432", source="10.99.0.0/24", note="too wide")
@@ -211,7 +211,7 @@ def test_the_configuration_options(pair: Pair) -> None:
     """The configuration options are:"""
     for gateway in pair.both():
         titles = [each.text for each in pair.open(gateway).all("h2", "legend")]
-        places = [titles.index(title) for title in ("Virtual IPs", "Synchronisation IP", "Network interface")]
+        places = [titles.index(title) for title in ("Virtual IPs", "Sync link", "Network interface")]
         assert places == sorted(places)
 
 
@@ -230,7 +230,7 @@ def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
 def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:
     """Specify the IP / sub-net and network port where this needs to be applied to."""
     active, passive = pair.both()
-    for wrong, words in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "in none of")):
+    for wrong, words in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
         page = pair.open(active).press("Save", vip0_address=wrong)
         assert page.status == 422 and words in page.text and page.value("vip0-address") == wrong
     assert "lan0" in page.offered("vip0-port")
@@ -310,9 +310,9 @@ def test_configure_the_network_interfaces_first(pair: Pair) -> None:
     """Configure the network interfaces first in network ⇒ network settings."""
     page, answer = pair.forming.bare
     assert "No address yet: backup0" in page.text
-    assert page.follow("Give it one in Network settings").url.endswith(SETTINGS)
+    assert page.follow("Assign one in Network settings").url.endswith(SETTINGS)
     assert answer.status == 422
-    assert "Gateway A has not the address 10.98.0.1 on backup0. Configure it in Network settings" in answer.text
+    assert "Gateway A does not have the address 10.98.0.1 on backup0. Configure it in Network settings" in answer.text
     assert "No address yet: lan1." in pair.forming.offered.text
     for gateway in pair.both():
         assert pair.open(gateway, SETTINGS).value("addresses-backup0") == gateway.address("backup0")
@@ -327,6 +327,7 @@ def test_network_interface_the_entire_network_configuration_is_shared(pair: Pair
     assert page.status == 200, page.text
     page = page.press("Add", "/add/route", route_destination="10.77.0.0/16", route_via="10.6.0.9")
     assert page.status == 200, page.text
+    keep(page)
     wait_until(lambda: f"{GUESTS}/16" in on_port(active, "lan1"))
     wait_until(lambda: "10.77.0.0/16 via 10.6.0.9" in active.namespace.run("ip", "route"))
     for gateway in (active, passive):
@@ -346,6 +347,7 @@ def test_this_is_because_they_share_the_ip_aliases_pppoe_connections(pair: Pair,
     active, passive = pair.both()
     page = pair.open(active, NETWORKS).press("Add", "/add/alias", alias_address=ALIAS, alias_port="lan0")
     assert page.status == 200, page.text
+    keep(page)
     page = pair.open(passive, PPPOE).press("Add", name="fibre", port="lan1", user=USER, password=PASSWORD)
     assert page.status == 200, page.text
     for gateway in (active, passive):
@@ -408,7 +410,7 @@ def test_what_is_synchronized(pair: Pair) -> None:
     """What is synchronized"""
     active, passive = pair.both()
     assert "Every write is confirmed by both gateways." in pair.open(active).text
-    assert f"This gateway follows {name(active)}" in pair.open(passive).text
+    assert f"This gateway replicates from {name(active)}" in pair.open(passive).text
     with connect(active) as connection:
         found = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
     for gateway in (active, passive):
@@ -517,7 +519,7 @@ def test_you_can_now_install_your_certificate_on_the_current_passive_node(renewa
     """You can now install your certificate on the current passive node."""
     assert renewal.active[2] is renewal.first, "it stays where it is"
     assert renewal.done == renewal.new and set(renewal.new.values()).isdisjoint(renewal.old.values())
-    assert "Done: both gateways show their new certificates." in renewal.said
+    assert "Done: both gateways serve their new certificates." in renewal.said
 
 
 def test_firewall(pair: Pair) -> None:

@@ -40,8 +40,9 @@ def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]
     with in_memory() as root:
         world, fake = World(root), FakeAgent()
         world.form(), fake.form()
-        status = world.a.service.status
-        monkeypatch.setattr(world.a.service, "status", lambda: {**fake.verb_status(), "cluster": status()["cluster"]})
+        service, heads = world.a.service, world.a.store.heads
+        monkeypatch.setattr(service, "status",
+                            lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())})
         server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.service)
         server.start()
         yield world

@@ -39,7 +39,7 @@ def tick(*gateways: Gateway) -> None:
 
 
 def waiting(gateway: Gateway) -> Any:
-    return gateway.service.status()["cluster"]["unconfirmed"]
+    return gateway.service.settings()["unconfirmed"]
 
 
 def agree(world: World, boot_hold_s: int) -> bool:
@@ -62,7 +62,7 @@ def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, sav
     assert hold_s(world.a) == hold_s(world.b) == FORMER
     for gateway in (world.a, world.b):
         assert gateway.event_kinds().count("settings_reverted") == 1 and waiting(gateway) is None
-        assert gateway.service.status()["cluster"]["reverted"]["revision"] == answer["revision"]
+        assert gateway.service._settings.trials.status()["reverted"]["revision"] == answer["revision"]
         newest = gateway.service.revisions()["revisions"][0]
         assert (newest["automatic"], newest["user"]) == (True, "")
         assert gateway.service.periodic_jobs()[trial.JOB][0]() == trial.DORMANT_S

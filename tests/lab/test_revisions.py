@@ -1,0 +1,117 @@
+"""Saving with a way back, and the user's name, on running gateways."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster import user
+from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from sample_app.machines import APP
+
+from ..waiting import within
+
+FORMER, NEW = Lab.virtual_ip, "10.0.0.111"
+CLUSTER = "/network/cluster/"
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with Lab(sync="switch", backup="switch", app=APP) as lab:
+        lab.start()
+        form(lab)
+        yield lab
+
+
+def move(gateway: Gateway, address: str, **how: int) -> dict[str, Any]:
+    held = gateway.call("settings")
+    held["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
+    return gateway.call("propose", settings=held["settings"], base_revision=held["revision"], **how)
+
+
+def users(gateway: Gateway, kind: str) -> list[str]:
+    return [event["user"] for event in gateway.call("events")["events"] if event["kind"] == kind]
+
+
+def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    passive = lab.other(active)
+    with user.acting("anna"):
+        passive.call("failover")
+    assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
+
+
+def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    passive = lab.other(active)
+    assert move(active, NEW, confirm_within_s=10)["unconfirmed"]["on_both"]
+    lab.faults.power_off(active)
+    assert within(20, lambda: passive.holds(FORMER) and not passive.holds(NEW) and users(passive, "settings_reverted"))
+    lab.faults.power_on(active)
+    assert within(20, lambda: active.call("settings")["revision"] == passive.call("settings")["revision"])
+    assert not active.call("settings")["conflict"] and not passive.call("settings")["conflict"]
+
+
+@pytest.mark.thorough
+def test_the_trial_outlives_a_failover_and_restarted_agents(lab: Lab) -> None:
+    active = wait_for_roles(lab)
+    move(active, NEW, confirm_within_s=30)
+    active.call("failover")
+    for gateway in lab.gateways:
+        lab.faults.stop_agent(gateway)
+        gateway.start_agent()
+        gateway.wait_until_ready()
+    assert within(40, lambda: all(gateway.call("status")["cluster"]["reverted"] for gateway in lab.gateways))
+    assert within(5, lambda: wait_for_roles(lab).holds(FORMER))
+
+
+@pytest.fixture
+def page(lab: Lab) -> Iterator[Any]:
+    """A browser on the client, logged in at the virtual IP."""
+    playwright = pytest.importorskip("playwright.sync_api")
+    if not (chromium := shutil.which("chromium")):
+        pytest.skip("chromium is not installed")
+    wait_for_roles(lab)
+    with lab.client.entered(), playwright.sync_playwright() as runner:
+        browser = runner.chromium.launch(executable_path=chromium, args=["--no-sandbox", "--disable-gpu"])
+        page = browser.new_page()
+        page.set_default_timeout(120_000)
+        page.goto(f"http://{FORMER}{CLUSTER}?tab=settings")
+        log_in(page)
+        yield page
+        browser.close()
+
+
+def log_in(page: Any) -> None:
+    page.fill("[name=user]", "admin")
+    page.fill("[name=password]", "admin")
+    page.click("button:text-is('Log in')")
+
+
+def change_the_virtual_ip(page: Any) -> None:
+    page.fill("#vip0-address", f"{NEW}/24")
+    page.wait_for_selector(f"[data-preview] a[href='http://{NEW}{CLUSTER}']")
+    page.click("[data-save]", no_wait_after=True)
+    page.wait_for_url(f"http://{NEW}/**")
+    log_in(page)
+    page.wait_for_selector("text=Keep the new settings?")
+
+
+@pytest.mark.thorough
+def test_in_a_browser_doing_nothing_takes_the_virtual_ip_back(lab: Lab, page: Any) -> None:
+    change_the_virtual_ip(page)
+    page.wait_for_url(f"http://{FORMER}/**")
+    page.wait_for_selector("[data-reverted]")
+    assert wait_for_roles(lab).holds(FORMER)
+
+
+@pytest.mark.thorough
+def test_in_a_browser_the_new_virtual_ip_is_confirmed(lab: Lab, page: Any) -> None:
+    change_the_virtual_ip(page)
+    page.click("button:text-is('Keep the settings')")
+    page.wait_for_selector("text=is confirmed and stays in force")
+    assert [users(gateway, "settings_confirmed") for gateway in lab.gateways] == [["admin"], ["admin"]]
+    move(wait_for_roles(lab), FORMER)
