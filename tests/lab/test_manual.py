@@ -30,6 +30,7 @@ from .manual_pair import (
     Pair,
     address,
     formed_pair,
+    keep,
     kernel_rules,
     on_port,
     open_firewall,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 from collections.abc import Iterator
 from typing import Any
@@ -10,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster import user
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
-from sample_app.machines import APP
+from sample_app.machines import APP, Machines
 
 from ..waiting import within
 
@@ -20,8 +21,17 @@ CLUSTER = "/network/cluster/"
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(sync="switch", backup="switch", app=APP) as lab:
+    with Lab(sync="switch", backup="switch") as lab:
         lab.start()
+        form(lab)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def firmwares() -> Iterator[Lab]:
+    """Gateways with the sample firmware, which has a login."""
+    with Lab(sync="switch", backup="switch", app=APP) as lab, contextlib.closing(Machines(lab)) as machines:
+        machines.start()
         form(lab)
         yield lab
 
@@ -69,13 +79,13 @@ def test_the_trial_outlives_a_failover_and_restarted_agents(lab: Lab) -> None:
 
 
 @pytest.fixture
-def page(lab: Lab) -> Iterator[Any]:
+def page(firmwares: Lab) -> Iterator[Any]:
     """A browser on the client, logged in at the virtual IP."""
     playwright = pytest.importorskip("playwright.sync_api")
     if not (chromium := shutil.which("chromium")):
         pytest.skip("chromium is not installed")
-    wait_for_roles(lab)
-    with lab.client.entered(), playwright.sync_playwright() as runner:
+    wait_for_roles(firmwares)
+    with firmwares.client.entered(), playwright.sync_playwright() as runner:
         browser = runner.chromium.launch(executable_path=chromium, args=["--no-sandbox", "--disable-gpu"])
         page = browser.new_page()
         page.set_default_timeout(120_000)
@@ -101,17 +111,17 @@ def change_the_virtual_ip(page: Any) -> None:
 
 
 @pytest.mark.thorough
-def test_in_a_browser_doing_nothing_takes_the_virtual_ip_back(lab: Lab, page: Any) -> None:
+def test_in_a_browser_doing_nothing_takes_the_virtual_ip_back(firmwares: Lab, page: Any) -> None:
     change_the_virtual_ip(page)
     page.wait_for_url(f"http://{FORMER}/**")
     page.wait_for_selector("[data-reverted]")
-    assert wait_for_roles(lab).holds(FORMER)
+    assert wait_for_roles(firmwares).holds(FORMER)
 
 
 @pytest.mark.thorough
-def test_in_a_browser_the_new_virtual_ip_is_confirmed(lab: Lab, page: Any) -> None:
+def test_in_a_browser_the_new_virtual_ip_is_confirmed(firmwares: Lab, page: Any) -> None:
     change_the_virtual_ip(page)
     page.click("button:text-is('Keep the settings')")
     page.wait_for_selector("text=is confirmed and stays in force")
-    assert [users(gateway, "settings_confirmed") for gateway in lab.gateways] == [["admin"], ["admin"]]
-    move(wait_for_roles(lab), FORMER)
+    assert [users(gateway, "settings_confirmed") for gateway in firmwares.gateways] == [["admin"], ["admin"]]
+    move(wait_for_roles(firmwares), FORMER)
