@@ -221,7 +221,7 @@ _KINDS = {
     "arbiter": Sentence("Arbiter"), "rehearsal_begun": Sentence("Rehearsal started"),
     "rehearsal_passed": Sentence("Rehearsal passed"), "rehearsal_failed": Sentence("Rehearsal failed"),
     "rehearsal_stopped": Sentence("Rehearsal stopped"), "rehearsal_dismissed": Sentence("Rehearsal alarm dismissed"),
-    "rehearsal_window": Sentence("Rehearsal window changed"),
+    "rehearsal_window": Sentence("Rehearsal window changed"), "firewall_restored": Sentence("Firewall rules restored"),
 }  # fmt: skip
 _ALARMS = {
     "peer": Sentence("other gateway not heard"), "clone": Sentence("cloned gateway"),

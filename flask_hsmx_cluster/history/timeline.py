@@ -189,13 +189,9 @@ def in_order(heads: Iterable[Head]) -> list[Head]:
 def incidents(events: Sequence[Head]) -> list[Incident]:
     """Return the incidents in events that are in order, oldest first."""
     found: list[Incident] = []
-    active = None  # the gateway that was active last; "": it has given the role up
+    moves = _moves(events)
     for event in events:
-        moved = event.kind in ("passive", "announced") or (event.kind == "active" and active not in (None, event.node))
-        if event.kind == "active":
-            active = event.node
-        elif event.kind == "passive" and active in (None, event.node):
-            active = ""
+        moved = event in moves
         if not moved and event.severity == "info":
             continue
         last = found[-1] if found else None
@@ -204,6 +200,23 @@ def incidents(events: Sequence[Head]) -> list[Incident]:
         last.events.append(event)
         if moved:
             last.moves.append(event)
+    return found
+
+
+def _moves(events: Sequence[Head]) -> set[Head]:
+    """Return the events of failovers. Creating the cluster and restarting an agent also record ``active``."""
+    found, latest = set(), dict[str, Head]()
+    holder = None  # the gateway that was active last; "": it has given the role up
+    for event in events:
+        if event.kind == "active":
+            if holder not in (None, event.node):
+                found.add(event)
+            holder, latest[event.node] = event.node, event
+        elif event.kind == "passive":
+            found.add(event)
+            holder = "" if holder in (None, event.node) else holder
+        elif event.kind == "announced":  # proves a takeover even if the other gateway's events are missing
+            found |= {event, latest.pop(event.node, event)}
     return found
 
 

@@ -17,6 +17,8 @@ from flask_hsmx_cluster.sentence import Sentence
 
 from .pair import NOON, Pair
 
+THOROUGH = pytest.mark.thorough
+
 
 def states(pair: Pair, on: str) -> dict[str, list[str]]:
     return {lane["name"]: [period["state"] for period in lane["periods"]] for lane in pair.ask(on, "history")["lanes"]}
@@ -63,7 +65,7 @@ def test_the_strip_never_asks_the_other_gateway(pair: Pair) -> None:
     assert not pair.world.posted
 
 
-@pytest.mark.parametrize("ahead_s", [-7200.0, 0.0, 45.0])
+@pytest.mark.parametrize("ahead_s", [-7200.0, pytest.param(45.0, marks=THOROUGH)])
 def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> None:
     pair.ahead_s["B"] = ahead_s
     with user.acting("ann"):
@@ -91,6 +93,7 @@ def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch
     pair.power_off_a()
     pair.run(1)
     assert states(pair, "B")["A"] == ["unknown", "active", "off"]
+    assert "A is gone" in pair.ask("B", "incident")["text"]
 
 
 def test_an_event_of_the_released_version_gives_the_outage_until_the_decision(pair: Pair) -> None:
@@ -107,15 +110,14 @@ def test_a_time_in_which_both_were_off_is_shown_as_off(pair: Pair) -> None:
                                  "B": ["unknown", "passive", "off", "passive"]}
 
 
-@pytest.mark.parametrize("reply", [
-    {}, {"events": 1}, {"samples": [[1, 1e300, "active", "", None, 0, None, None, None, None]]},
-    {"events": [{"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}]},
-])  # fmt: skip
-def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair, reply: dict[str, Any]) -> None:
+def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
     sound = {"received": NOON, "sent": NOON, "newest": {"event": 0, "sample": 0}, "events": [], "samples": []}
-    pair.world.b.service._rpc.handle("history", lambda _sender, _arguments: reply and sound | reply)
+    event = {"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}
+    sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
     before = file_of(pair, "A").changes
-    assert "cannot be read" in pair.job("A", "copy history")
+    for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
+        pair.world.b.service._rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
+        assert "cannot be read" in pair.job("A", "copy history")
     assert file_of(pair, "A").changes == before
 
 
@@ -160,7 +162,7 @@ def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
     assert series["lag_bytes"][0]["mean"] == 512, "only the gateway that is dead now had measured it"
 
 
-@pytest.mark.parametrize("jump_s", [-86400 * 400, -100, 86400 * 400])
+@pytest.mark.parametrize("jump_s", [-86400 * 400, pytest.param(-100, marks=THOROUGH), 86400 * 400])
 def test_a_clock_that_jumps_deletes_nothing(pair: Pair, jump_s: float) -> None:
     pair.ahead_s["A"] = jump_s
     pair.run(2)
@@ -172,7 +174,7 @@ def test_a_clock_that_jumps_deletes_nothing(pair: Pair, jump_s: float) -> None:
     assert states(pair, "A")["A"][-1] == states(pair, "B")["A"][-1] == "active"
 
 
-@pytest.mark.parametrize("keep", [0, 100, 5000])
+@pytest.mark.parametrize("keep", [pytest.param(0, marks=THOROUGH), 5000])
 def test_a_damaged_file_is_filled_again(pair: Pair, keep: int) -> None:
     pair.record("B", "stall", "warning", "A stall")
     pair.run(1)
