@@ -77,7 +77,8 @@ def _sections(status: dict[str, Any]) -> dict[str, dict[str, str]]:
         _("Certificates and upgrades"): [(_("Certificates and upgrades"), "renewal", True)],
     }
     found = {
-        section: {title: url_for(f".{name}") for title, name, offered in pages if offered or _is_below(url_for(f".{name}"))}
+        section: {title: url_for(f".{name}") for title, name, offered in pages
+                  if offered or _is_below(url_for(f".{name}"))}
         for section, pages in sections.items()
     }  # fmt: skip
     found[_("Settings")] = {_("General"): url_for(".index", tab="settings"), **found[_("Settings")]}
