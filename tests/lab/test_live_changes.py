@@ -1,4 +1,4 @@
-"""Addresses, ports and names changed on a running pair: no fail-over, no address on both, the data goes on."""
+"""Addresses, ports and names changed on a running pair: no failover, no address on both, the data goes on."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ def test_what_cannot_work_is_refused_and_changes_nothing(lab: Lab) -> None:
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         spare = f"10.97.0.{2 if other is lab.b else 1}/24"
         other.namespace.ip(f"addr del {spare} dev sync0")
-        with pytest.raises(ChecksFailed, match=r"has not the address 10\.97\.0"):
+        with pytest.raises(ChecksFailed, match=r"does not have the address 10\.97\.0"):
             edit(active, link("sync", "10.97.0.{}/24", "sync0"))
         other.namespace.ip(f"addr add {spare} dev sync0")
         lab.faults.pull(other, "lan2")

@@ -132,7 +132,7 @@ def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: Fa
     ({"interfaces__1__other": "203.0.113.3"}, "interfaces-1-other", "Add the prefix length"),
     ({"interfaces__1__other": "203.0.113.3/29\nnonsense"}, "interfaces-1-other", "nonsense: This is not an IP address"),
     ({"interfaces__1__other": "1.2.3.4/8 " * 9}, "interfaces-1-other", "At most 8 addresses"),
-    ({"interfaces__1__mine": "10.0.0.9/16", "interfaces__1__apart": "y"}, "interfaces-1-mine", "the wrong port"),
+    ({"interfaces__1__mine": "10.0.0.9/16", "interfaces__1__apart": "y"}, "interfaces-1-mine", "the wrong interface"),
 ])  # fmt: skip
 def test_what_is_wrong_is_said_beside_its_field_and_nothing_is_lost(
     client: Any, formed: FakeAgent, changes: dict[str, str], field: str, words: str
@@ -151,7 +151,7 @@ def test_different_subnets_can_be_ticked(client: Any, formed: FakeAgent) -> None
 
 
 def test_what_the_agents_find_stands_beside_its_field(client: Any, formed: FakeAgent) -> None:
-    finding = Finding("port_missing", "gateway-b has no network port wan0.", "", f"interfaces.wan0.{PEER_ID}")
+    finding = Finding("port_missing", "gateway-b has no interface wan0.", "", f"interfaces.wan0.{PEER_ID}")
     formed.refusals["propose"] = ChecksFailed([finding])
     answer = save(client, interfaces__1__other=OTHER)
     assert "no network port wan0" in messages(answer.text, "interfaces-1-other")

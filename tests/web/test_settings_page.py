@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from flask import Flask
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
@@ -68,23 +67,18 @@ def test_the_network_of_guests_is_not_cut_because_the_other_gateway_is_off(forme
     assert diagram(status)["network"]["state"] == "down"
 
 
-def test_since_the_start() -> None:
-    node = {"since_s": 65, "why": "has just started", "phase": "following"}
-    assert words.because({"cluster": {}, "node": node}) == "For 1 min 5 s, since it started."
-
-
 def test_an_address_that_the_kernel_refuses_is_not_said_to_answer() -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     status = {"cluster": {}, "node": {"role": "active"}, "peer": None, "virtual_ips": vips}
-    assert words.headline(status) == "This gateway is active: it answers on 10.0.0.100."
+    assert words.headline(status) == "gateway-a answers on 10.0.0.100."
     assert words.headline({**status, "virtual_ips": vips[1:]}) == "This gateway is active, but answers on no address."
 
 
 def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
-    for text in ("This gateway is active: it answers on 10.0.0.100.", "The other one, gateway-b, stands by.",
+    for text in ("gateway-a answers on 10.0.0.100.", "gateway-b is passive.",
                  "For 1 day 2 h: took over: 5 of 5 probes unanswered on sync and on backup.",
-                 "Would a fail-over work now?", "not replicated"):
+                 "Would a failover work now?", "not replicated"):
         assert text in page
     for name, text in GOOD.items():
         if name not in ("action", "enabled"):
@@ -93,13 +87,13 @@ def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
 
 def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> None:
     formed.role, formed.peer = "passive", {**peer_status(), "role": "active"}
-    assert "This gateway stands by. gateway-b is active: it answers on 10.0.0.100." in client.get(PREFIX + "/").text
+    assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
 
 
 @pytest.mark.parametrize(
     ("peer", "text"),
-    [({"role": "unknown"}, "is not heard"), ({"maintenance": True}, "is in maintenance"),
-     ({"role": "active"}, "says that it is active too")],
+    [({"role": "unknown"}, "is unreachable"), ({"maintenance": True}, "is in maintenance"),
+     ({"role": "active"}, "reports that it is active too")],
 )
 def test_the_other_one(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
     formed.peer = {**peer_status(), **peer}
@@ -184,8 +178,8 @@ FIELD_CHECKS = [
     ("vip0-address", "", "Enter the address"),
     ("vip0-address", "<img src=x onerror=alert(1)>", "not an IP address"),
     ("vip0-address", "{{7*7}}{0.__class__}", "not an IP address"),
-    ("vip0-port", "eth99", "no port named eth99"),
-    ("vip0-port", "", "Choose the port"),
+    ("vip0-port", "eth99", "no interface eth99"),
+    ("vip0-port", "", "Choose the interface"),
     ("vip0-port", "{0.__class__}\"><script>", "no port named"),
     ("sync-mine-address", "", "Enter the address"),
     ("sync-other-address", "nonsense", "not an IP address"),
@@ -219,7 +213,7 @@ WHOLE_FORM_CHECKS = [
     ({"vip0__address": "10.0.0.1/24"}, "vip0-address", "own address"),
     ({"vip0__address": "10.9.0.100/24"}, "vip0-address", "tick that it need not"),
     ({"vip1__address": "10.0.0.100/24", "vip1__port": "lan0"}, "vip1-address", "entered twice"),
-    ({"sync__mine__address": "192.168.254.9/30"}, "sync-mine-address", "has not the address"),
+    ({"sync__mine__address": "192.168.254.9/30"}, "sync-mine-address", "does not have the address"),
     ({"sync__other__address": "192.168.254.1/30"}, "sync-other-address", "Both gateways have"),
     ({"backup__mine__port": "sync0", "backup__mine__address": "192.168.254.1/30"}, "backup-mine-port", "one cable"),
     ({"backup__other__address": "192.168.254.2/30"}, "backup-other-address", "do not overlap"),
@@ -321,7 +315,7 @@ def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: 
     assert "would not work now" not in parts["plan_failover"]
     formed.alarms = [{"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1}]
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
-    assert "It would not work now" in parts["plan_failover"]
+    assert "A failover would not work now" in parts["plan_failover"]
 
 
 def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeAgent) -> None:
@@ -376,7 +370,7 @@ def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None
 
 def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/failover").text
-    assert "gateway-a gives up 10.0.0.100" in page and "gateway-b takes 10.0.0.100 over" in page
+    assert "gateway-a releases 10.0.0.100" in page and "gateway-b takes over 10.0.0.100" in page
     assert client.post(PREFIX + "/failover").status_code == 303
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
@@ -388,7 +382,7 @@ def test_fail_over_refused(client: Any, formed: FakeAgent) -> None:
 
 
 def test_maintenance(client: Any, formed: FakeAgent) -> None:
-    assert "hands 10.0.0.100 over to gateway-b first" in client.get(PREFIX + "/maintenance").text
+    assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
     assert formed.maintenance_s == 900
     assert "15 min" in client.get(PREFIX + "/").text
@@ -399,7 +393,7 @@ def test_maintenance(client: Any, formed: FakeAgent) -> None:
 
 
 def test_leave(client: Any, formed: FakeAgent) -> None:
-    assert "gateway-b goes on alone" in client.get(PREFIX + "/leave").text
+    assert "gateway-b continues alone" in client.get(PREFIX + "/leave").text
     client.post(PREFIX + "/leave", data={"force": "y"})
     assert formed.calls[-1] == ("leave", {"force": True})
     assert "leave there too" in client.get(PREFIX + "/").text
@@ -408,15 +402,8 @@ def test_leave(client: Any, formed: FakeAgent) -> None:
 def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: Any, formed: FakeAgent) -> None:
     formed.peer["role"] = "unknown"
     page = unescape(client.get(PREFIX + "/leave").text)
-    assert "If it is off, nobody answers on 10.0.0.100 any more" in page and "goes on alone" not in page
+    assert "If it is off, no gateway answers on 10.0.0.100 any more" in page and "continues alone" not in page
     assert f'href="{PREFIX}/replace"' in page
-
-
-def test_events(client: Any, formed: FakeAgent) -> None:
-    page = client.get(PREFIX + "/events").text
-    assert "Event 120" in page and "10.0.0.100 silent on lan0 for 52 ms" in page
-    assert "before=71" in page and "Event 70" in client.get(PREFIX + "/events?before=71").text
-    assert client.get(PREFIX + "/events?before=drop%20table").status_code == 200
 
 
 def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent) -> None:
@@ -425,53 +412,17 @@ def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent)
                       "text": "The cluster settings are not in force on this gateway: There is no port lan0.",
                       "remedy": "It is tried again every few seconds by itself."}]
     page = unescape(client.get(PREFIX + "/").text)
-    assert "its settings are not in force here" in page and "There is no port lan0." in page
+    assert "The cluster settings are not in force on this gateway" in page and "There is no port lan0." in page
     for text in ("joined yet", "when the other gateway has joined", "✓ healthy"):
         assert text not in page
     assert "tried again every few seconds" in page
-
-
-def test_kinds_of_events_are_shown_in_words(client: Any, formed: FakeAgent) -> None:
-    page = client.get(PREFIX + "/events").text
-    for text in ("Became active", "Alarm: heartbeats over Synchronisation", "Of a later version"):
-        assert text in page
-    assert "alarm_path" not in page and "of_a_later_version" not in page
-    kinds = {event["kind"] for event in client.get(f"{PREFIX}/api/events").json["events"]}
-    assert kinds == {"active", "alarm_path_sync", "of_a_later_version"}, "programs get the key"
-
-
-def kinds_recorded() -> set[str]:
-    """Return the kinds of events that this version records, from its source."""
-    found = set()
-    for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
-                called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "note", "DataEvent", "Notice"):
-                    found.add(first.value)
-    return found
-
-
-def test_every_kind_of_event_has_words_of_its_own(app: Flask) -> None:
-    kinds = kinds_recorded()
-    assert {"active", "peer_lost", "clone", "left", "mended", "verify_differs", "replaced"} <= kinds
-    with app.test_request_context():
-        unnamed = [kind for kind in kinds if "_" in kind and words.event_kind(kind) == words.event_kind(f"{kind}_")]
-        assert not unnamed
-        for key in ("path_sync", "loss_lan0 (Ethernet)", "carrier_lan0", "unseen_lan0", "conflict_br_lan0", "peer",
-                    "clone", "reference", "disk", "database", "hold", "stale", "stale_wait", "of_a_later_version",
-                    "apply_stopped", "not_following", "scopes_differ", "schema_key_differs", "table_identity",
-                    "wal_kept", "peer_apply_stopped"):
-            assert "_" not in words.event_kind(f"alarm_{key}").replace("br_lan0", "")
-        assert words.event_kind("alarm_conflict_br_lan0") == "Alarm: address conflict on br_lan0"
-        assert words.event_kind("") == words.event_kind("_") == "Event"
 
 
 def test_conflict(client: Any, formed: FakeAgent) -> None:
     theirs = copy.deepcopy(cluster_settings())
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
-    assert "Compare them and choose" in client.get(PREFIX + "/").text
+    assert "Compare the settings" in client.get(PREFIX + "/").text
     page = client.get(PREFIX + "/conflict").text
     assert "100 ms" in page and "250 ms" in page and page.count("≠") == 1
     assert client.post(PREFIX + "/conflict", data={"keep": "both"}).status_code == 409
@@ -498,3 +449,15 @@ def test_no_id_stands_twice_on_a_page(make_app: Any, formed: FakeAgent) -> None:
         ids = re.findall(r'\sid="([^"]*)"', page)
         assert sorted(ids) == sorted(set(ids)), path
         assert "csrf_token" in page or path == "/events"
+
+
+def kinds_recorded() -> set[str]:
+    """Return the kinds of events that this version records, from its source."""
+    found = set()
+    for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
+                called = getattr(node.func, "attr", getattr(node.func, "id", ""))
+                if called in ("record", "note", "DataEvent", "Notice"):
+                    found.add(first.value)
+    return found

@@ -2,6 +2,7 @@
 // Without it, the changes are shown on a page of their own, and the new address is a link.
 
 const TYPING_PAUSE_MS = 250;
+const FIELD_GAP_PX = 32;
 const POLL_MS = 1000;
 const SILENT_AFTER_MS = 1500;
 
@@ -52,6 +53,9 @@ if (preview) {
     if (typed !== content()) return;
     preview.innerHTML = html;
     seen = html ? typed : null;
+    const field = document.activeElement;
+    const covered = field.getBoundingClientRect().bottom + FIELD_GAP_PX - preview.getBoundingClientRect().top;
+    if (html && field.matches("input, select, textarea") && covered > 0) scrollBy(0, covered);
   };
 
   form.addEventListener("input", () => {
@@ -73,7 +77,7 @@ document.addEventListener("submit", ({target, submitter}) => {
 const banner = document.querySelector("[data-trial]");
 if (banner) {
   const {trial, url, back} = banner.dataset;
-  let end = performance.now() + 1000 * Number(banner.dataset.left);
+  let end = performance.now() + 1000 * Number(banner.dataset.trialLeft);
   let leaving = false;
   let typed = Boolean(document.querySelector("form [data-focus]"));
   const left = () => Math.max(0, (end - performance.now()) / 1000);
