@@ -170,11 +170,11 @@ class Pair:
     def upgrade(self) -> None:
         """Replace the extension by this checkout's."""
         version = f"{__version__}.post{time.time():.0f}"  # pip takes the same version for installed
-        self.in_turn("upgrading.md", "The extension", WHEEL=self.put_wheel(version))
+        self.in_turn("Upgrading", WHEEL=self.put_wheel(version))
 
-    def in_turn(self, page: str, heading: str, **values: str) -> None:
-        """Type a section of a page on the passive gateway, and then on the other one."""
-        first, *others = Page(REPOSITORY / "docs" / page).blocks(heading)
+    def in_turn(self, heading: str, **values: str) -> None:
+        """Type a section of the installation page on the passive gateway, then on the active gateway."""
+        first, *others = self.page.blocks(heading)
         text = with_values(first, values) + "".join(block.text for block in others)
         for gateway in (self.passive, self.active):
             gateway.run(f"set -e\n{text}", timeout=600)

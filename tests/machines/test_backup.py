@@ -12,7 +12,7 @@ SOLD = "INSERT INTO voucher (code, seller_id) SELECT 'of the backup', min(id) FR
 
 @pytest.mark.thorough
 def test_a_backup_comes_back_on_both_gateways(pair: Pair) -> None:
-    backup, restore = Page(REPOSITORY / "docs/database.md").blocks("Backup and restore")
+    backup, restore = Page(REPOSITORY / "docs/operating.md").blocks("Backup and restore")
     pair.wait_until_whole()
     active, passive = pair.active, pair.passive
     active.run(f'runuser -u firmware -- psql -d firmware -c "{SOLD}"')

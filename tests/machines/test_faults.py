@@ -87,7 +87,7 @@ def on_active(command: str) -> Fault:
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
         former = take_out(released_versions()[-1], Path(directory, "former"))
-        pair.in_turn("upgrading.md", "Going back", FORMER=pair.put_wheel(source=former))
+        pair.in_turn("Going back a version", FORMER=pair.put_wheel(source=former))
 
 
 FAULTS: dict[str, Fault] = {
@@ -104,7 +104,7 @@ FAULTS: dict[str, Fault] = {
     "extension upgraded": during(Pair.upgrade),
     "back to the former version": during(back_a_version),
     "upgraded from the former version": during(Pair.upgrade),
-    "Debian packages upgraded by the manual": during(lambda pair: pair.in_turn("upgrading.md", "Debian packages")),
+    "Debian packages upgraded by the manual": during(lambda pair: pair.in_turn("Upgrading Debian packages")),
     # Installed again, PostgreSQL's package does what it does in an upgrade.
     "PostgreSQL's package upgraded": on_active(
         "apt-get install --reinstall -y $(dpkg-query -W -f '${Package}\\n' | grep -x 'postgresql-[0-9]*')"

@@ -24,6 +24,6 @@ def test_gateways_from_one_image_become_a_pair(pair: Pair) -> None:
     created = first.run(f"flask cluster create --virtual-ip {VALUES['VIRTUAL_IP']}@{VALUES['LAN_PORT']} {ends['a']}")
     code = re.findall(r"Pairing code: (\S+)", created.stdout)[0]
     joined = second.run(f"flask cluster join {SYNC['a']} {ends['b']} <<<{code}")
-    assert "have the same machine id" in joined.stderr
+    assert "have the same machine ID" in joined.stderr
     pair.wait_until_whole()
     assert second.sold() == sold

@@ -1,1 +1,1 @@
-"""The generator of ``docs/promise.md``: ``python -m tests.promise`` writes it, a test compares it."""
+"""Generates ``docs/guarantees.md`` and ``decisions.md`` from the decision code: ``python -m tests.promise``."""

@@ -1,21 +1,23 @@
-"""Write ``docs/promise.md`` and its drawing."""
+"""Write the generated pages and their drawing."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from flask_hsmx_cluster.decision.model import Timing
 
+from . import decisions, guarantees
 from .drawing import drawing
-from .page import page
 
-DOCS = Path(__file__).parents[2] / "docs"
-
-
-def main() -> None:
-    (DOCS / "promise.md").write_text(page())
-    (DOCS / "promise.svg").write_text(drawing(Timing()))
-
+HERE = Path(__file__).parent
+DOCS = HERE.parents[1] / "docs"
+GENERATED: dict[Path, Callable[[], str]] = {
+    DOCS / "guarantees.md": guarantees.page,
+    DOCS / "guarantees.svg": lambda: drawing(Timing()),
+    HERE / "decisions.md": decisions.page,
+}
 
 if __name__ == "__main__":
-    main()
+    for path, content in GENERATED.items():
+        path.write_text(content())

@@ -1,4 +1,4 @@
-"""The timeline of two take-overs as a drawing, from the timing itself."""
+"""The timeline of two takeovers as a drawing, from the timing itself."""
 
 from __future__ import annotations
 
@@ -79,13 +79,13 @@ def power_off(site: Site, top: int) -> Panel:
     claims = suspects + burst_s(site)
     panel = Panel(top, "Power off, through a switch", -0.05, claims + 0.06)
     panel.bar(0, -0.05, 0.0, "holds", "has the address")
-    panel.bar(1, suspects, claims, "waits", f"burst: {timing.burst_probes} questions", below=True)
+    panel.bar(1, suspects, claims, "waits", f"{timing.burst_probes} probes", below=True)
     panel.ticks(1, [suspects + n * timing.burst_spacing_s for n in range(timing.burst_probes)])
     panel.bar(1, claims, claims + 0.06, "holds", "has the address")
     panel.moment(0, "0: last heartbeat, power off", 0)
-    panel.moment(timing.interval_s, f"{ms(timing.interval_s)}: the next one is due", 1, end=True)
+    panel.moment(timing.interval_s, f"{ms(timing.interval_s)}: next heartbeat due", 1, end=True)
     panel.moment(suspects, f"{ms(suspects)}: silence", 0, end=True)
-    panel.moment(claims, f"{ms(claims)}: claim", 0)
+    panel.moment(claims, f"{ms(claims)}: takeover", 0)
     return panel
 
 
@@ -97,11 +97,11 @@ def agent_dead(site: Site, top: int) -> Panel:
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
     panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")
     panel.bar(0, lease, late, "waits", "the kernel may be late")
-    panel.bar(1, suspects + burst_s(site), claims, "waits", "holds: the address still answers", below=True)
+    panel.bar(1, suspects + burst_s(site), claims, "waits", "holding: the address still answers", below=True)
     panel.ticks(1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + tail_s(site)])
     panel.bar(1, claims, claims + 0.35, "holds", "has it")
     panel.moment(0, "0: last renewal and heartbeat", 0)
-    panel.moment(suspects, f"{ms(suspects)}: silence, burst", 1)
+    panel.moment(suspects, f"{ms(suspects)}: silence, probes", 1)
     panel.moment(lease, f"{lease:.1f} s: the lease ends", 1, end=True)
     panel.moment(late, f"{late:.2f} s: gone at the latest", 0, end=True)
     return panel
@@ -112,7 +112,7 @@ def drawing(timing: Timing) -> str:
     site = Site(timing)
     panels = (power_off(site, 10), agent_dead(site, 210))
     body = "\n".join(part for panel in panels for part in panel.parts)
-    title = "Two take-overs: after a power failure, and after the death of an agent"
+    title = "Two takeovers: after a power failure, and after an agent dies"
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} 400" role="img" aria-label="{title}">\n'
         f"<title>{title}</title>\n<style>{STYLE}</style>\n{body}\n</svg>\n"

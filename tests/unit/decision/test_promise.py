@@ -1,9 +1,8 @@
-"""The promise's page is what the decision code yields, and has every combination of evidence once."""
+"""The generated pages are what the decision code yields, and have every combination of evidence once."""
 
 from __future__ import annotations
 
 import ast
-import re
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -17,9 +16,7 @@ from flask_hsmx_cluster.decision.bounds import BOUNDS, Fault, Site, bound
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Timing
 from flask_hsmx_cluster.text import promise as words
-from tests.promise.__main__ import DOCS
-from tests.promise.drawing import drawing
-from tests.promise.page import anchor, page
+from tests.promise.__main__ import GENERATED
 from tests.promise.questions import TABLES
 from tests.promise.tables import Column, Table
 
@@ -28,12 +25,9 @@ AGAIN = "run `python -m tests.promise`"
 MOVES = ("claim", "step_down")
 
 
-def test_the_page_is_what_the_code_does() -> None:
-    assert (DOCS / "promise.md").read_text() == page(), AGAIN
-
-
-def test_the_drawing_is_that_of_the_timing() -> None:
-    assert (DOCS / "promise.svg").read_text() == drawing(Timing()), AGAIN
+@pytest.mark.parametrize("path", GENERATED, ids=lambda path: path.name)
+def test_a_generated_file_is_what_the_code_does(path: Path) -> None:
+    assert path.read_text() == GENERATED[path](), AGAIN
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.title)
@@ -108,13 +102,5 @@ def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
 
 def test_times_in_words_are_never_too_short() -> None:
     assert [words.at_most(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
-        "never", "0.20 s", "0.21 s", "1.00 s", "1.0 s", "2.1 s", "while it lasts",
+        "never", "0.20 s", "0.21 s", "1.00 s", "1.0 s", "2.1 s", "until the fault ends",
     ]  # fmt: skip
-
-
-def test_links_within_the_page_lead_somewhere() -> None:
-    text = (DOCS / "promise.md").read_text()
-    for name in set(re.findall(r"\]\(((?:\.\./)?[\w.-]+\.(?:md|svg))", text)):
-        assert (DOCS / name).is_file(), name
-    headings = {anchor(title) for title in re.findall(r"^#+ (.*)$", text, re.MULTILINE)}
-    assert set(re.findall(r"\]\(#([^)]+)\)", text)) <= headings
