@@ -47,7 +47,7 @@ def test_pppd_runs_as_root_and_its_discovery_reaches_the_wire(pair: Pair) -> Non
 
         first.run("flask cluster failover")
         listed = "flask cluster pppoe list"
-        assert within(20, lambda: "The kernel of this gateway has no PPP" in second.run(listed).stdout)
+        assert within(20, lambda: "kernel has no PPP" in second.run(listed).stdout)
     finally:
         second.run("flask cluster pppoe remove provider")
         first.run("sed -i /PPPD/d /opt/firmware/settings.py")

@@ -53,14 +53,15 @@ first, so it normally keeps its role.
 | situation | optional arbiter (default) | required arbiter |
 |---|---|---|
 | The active gateway dies. | takeover after one more round trip | takeover after 4.25 s |
-| All links are cut, and both reach the arbiter. | One gateway serves. Both may until the arbiter answers, or for a lease plus 1.1 s if an agent dies then. | One gateway serves. |
-| All links are cut, and only the passive gateway reaches it. | Both serve. | The passive gateway takes over after 4.25 s. |
+| All links are cut, and both reach the arbiter. | One gateway serves. | One gateway serves. |
+| All links are cut, and only the passive gateway reaches it. | Both serve. | takeover after 4.25 s |
 | All links are cut, and neither reaches it. | Both serve. | Neither serves. |
 | All links are cut, and the serving gateway dies. | takeover within 9 s | takeover within 9 s |
 | The arbiter is down. | alarm | alarm |
 | The arbiter is down, and a gateway dies. | A takeover needs up to 1 s more. | Neither serves. |
 
-Require the arbiter if a split-brain is worse than an outage, and run three etcd members then.
+With an optional arbiter, both gateways can serve until it answers, or for a lease plus 1.1 s if an agent dies then.
+Require the arbiter if a split-brain is worse than an outage, and run three etcd members in that case.
 
 ### Set up an arbiter
 

@@ -13,7 +13,7 @@ from .cores import ADDRESS, DATABASE, MAC, NO_CARRIER, NOW, TIMING, YES_NO, B, a
 from .tables import Column, Table
 
 ROLE = Column("this gateway is", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)})
-UNDER_WAY = Column("a hand-over is under way", YES_NO)
+UNDER_WAY = Column("a failover is under way", YES_NO)
 ADDRESSES = Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)})
 
 
@@ -38,22 +38,21 @@ def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: st
     if reached == "neither":
         core.health.causes.add(NO_CARRIER)
     effects = core.handle(events.FailoverRequested(motive), now)
-    return "**offers** the role" if MessageType.OFFER in sent(effects) else "refuses, and says why"
+    return "**offers** the role" if MessageType.OFFER in sent(effects) else "refuses, with the reason"
 
 
 FAIL_OVER = Table(
-    "You ask for a fail-over, begin maintenance, or stop the agent",
-    "The other gateway is [asked](#a-passive-gateway-is-offered-the-role) first; nothing changes before it has said "
-    "that it is ready. An agent that is stopped ends in any case: after a refusal its kernel keeps the addresses for "
-    "a lease.",
+    "You request a failover, start maintenance or stop the agent",
+    "Nothing changes until the other gateway [reports that it is ready](#a-passive-gateway-is-offered-the-role). A "
+    "stopped agent ends in any case. After a refusal, its kernel keeps the addresses for a lease.",
     (
         ROLE,
-        Column("the other one is heard", YES_NO),
+        Column("its partner is heard", YES_NO),
         UNDER_WAY,
         ADDRESSES,
         Column(
-            "guests can reach the other one, as far as is seen from here",
-            {"as well as this one": ("yes", "neither"), "no": ("no",)},
+            "guests can reach its partner, as far as is seen from here",
+            {"equally well": ("yes", "neither"), "no": ("no",)},
         ),
         Column(
             "you",
@@ -64,7 +63,7 @@ FAIL_OVER = Table(
         ),
     ),
     fail_over,
-    ("**offers** the role", "refuses, and says why"),
+    ("**offers** the role", "refuses, with the reason"),
 )
 
 
@@ -76,19 +75,19 @@ def take_over(phase: Phase, clone: bool, answers: bool) -> str:
     core._clone_at = core.now if clone else float("-inf")
     before = core.role
     core.handle(events.TakeOverRequested("somebody"), core.now)
-    return "**claims**" if core.role is not before else "refuses, and says why"
+    return "**takes over**" if core.role is not before else "refuses, with the reason"
 
 
 TAKE_OVER = Table(
-    "You end the wait of a passive gateway",
-    "Because you know what no wire tells: that the other one is switched off, for example. Whether the address answers "
-    "does not matter then. If the other one is alive after all, both have it until they hear each other.",
+    "You force a takeover",
+    "You know more than the gateway, for example that its partner is switched off. If the partner is alive after all, "
+    "both have the address until they hear each other.",
     (
         Column(
             "this gateway",
             {
-                "holds or waits": (Phase.HOLDING, Phase.WAITING),
-                "hears the other one, has just started, or is active": (
+                "is holding or waiting": (Phase.HOLDING, Phase.WAITING),
+                "hears its partner, has just started, or is active": (
                     Phase.FOLLOWING, Phase.LISTENING, Phase.LEADING,
                 ),
             },
@@ -97,7 +96,7 @@ TAKE_OVER = Table(
         Column("the address answers", YES_NO),
     ),
     take_over,
-    ("**claims**", "refuses, and says why"),
+    ("**takes over**", "refuses, with the reason"),
 )  # fmt: skip
 
 
@@ -126,16 +125,16 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
 
 
 RETURN = Table(
-    "The other gateway is back, and is the preferred one",
-    "Who comes back stays passive, unless the settings name it as preferred. Then the active one counts how long it "
-    "has been well without a pause, and asks it as for any hand-over. The delay is 10 minutes unless said otherwise.",
+    "Failback to the preferred gateway",
+    "A returning gateway stays passive unless it is preferred. The active gateway measures how long it has been "
+    "healthy, then offers it the role. The default delay is 10 minutes.",
     (
-        Column("this reign is what an operator asked for", YES_NO),
+        Column("an operator requested this term", YES_NO),
         Column(
             "maintenance, a renewal or an upgrade is under way", {"yes": ("here", "there", "renewal"), "no": ("",)},
         ),
         Column(
-            "the other one",
+            "its partner",
             {
                 "is heard, healthy, and has every write": ("well",),
                 "is not, or has just started": ("silent", "ill", "behind", "listens"),
@@ -143,7 +142,7 @@ RETURN = Table(
         ),
         Column("its last return failed, or did not last a day", YES_NO),
         Column(
-            "so for",
+            "healthy for",
             {
                 "less than the delay": (DELAY_S - 1,),
                 "the delay": (DELAY_S + 1,),
@@ -180,9 +179,9 @@ def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
 
 
 RESTART = Table(
-    "An agent is to be restarted, for an upgrade for example",
-    "The active one asks the other gateway to wait. Its kernel keeps the addresses meanwhile, and the new agent goes "
-    "on with them. The only gateway of its cluster asks nobody.",
+    "You restart an agent",
+    "The active gateway asks its partner to wait. The kernel keeps the addresses for the new agent. A gateway without "
+    "a partner asks nobody.",
     (
         ROLE,
         UNDER_WAY,
@@ -218,17 +217,18 @@ def other_restarts(over: bool, answers: bool, cables: bool) -> str:
         if answers:
             core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW + step / 100)
         core.wake(NOW + step / 100)
-    return "**claims**" if core.role is Role.ACTIVE else "holds on"
+    return "**takes over**" if core.role is Role.ACTIVE else "keeps holding"
 
 
 OTHER_RESTARTS = Table(
-    "The active gateway's agent is being restarted",
-    "It has said goodbye, and for how long. The passive one holds. Beyond that time it is a hold like any other.",
+    "The active gateway's agent is restarting",
+    "Its shutdown notice states a time, during which the passive gateway is holding. After that, ordinary "
+    "[holding](#holding) applies.",
     (
         Column("that time", {"runs": (False,), "is over": (True,)}),
         Column("the address answers", YES_NO),
         Column("the cables between the two", {"have a carrier": (True,), "have none": (False,)}),
     ),
     other_restarts,
-    ("holds on", "**claims**"),
+    ("keeps holding", "**takes over**"),
 )

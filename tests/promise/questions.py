@@ -12,7 +12,7 @@ from .third_party import ARBITER
 SECTIONS: dict[str, tuple[Table, ...]] = {
     "The other gateway is not heard": (SILENCE, PORT, PATIENCE, HOLD, TAKE_OVER, ARBITER),
     "A gateway starts or comes back": (STARTING, TWO_PASSIVE, LISTENER, TWO_ACTIVE, RETURN),
-    "The role is handed over": (FAIL_OVER, MOVES, OFFERED, LAST_WRITES, GRANTED),
+    "Planned failover": (FAIL_OVER, MOVES, OFFERED, LAST_WRITES, GRANTED),
     "An agent is restarted": (RESTART, OTHER_RESTARTS, RESTARTED),
     "A gateway is active": (LEASE, WIRE, COMMITS),
 }

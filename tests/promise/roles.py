@@ -48,7 +48,7 @@ NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 
 def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[Core, Heartbeat]:
-    """Return a passive gateway past its boot hold, and what it will hear of the other one."""
+    """Return a passive gateway past its start-up delay, and what it will hear of its partner."""
     core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     core.phase, core.term, core.behind = Phase.FOLLOWING, mine.term, not mine.position
@@ -67,14 +67,14 @@ def two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, n
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
         core.handle(events.Heard("sync", told), now)
         core.wake(now)
-    return "**this one** claims" if core.role is Role.ACTIVE else "the other one claims"
+    return "**this gateway** takes over" if core.role is Role.ACTIVE else "its partner takes over"
 
 
 TWO_PASSIVE = Table(
     "Two passive gateways hear each other",
-    "Both have listened for two intervals more, and neither is handing over or has a clone. If the one that goes first "
-    "has not claimed some 2 s later, the other one does. If one says that its kernel refuses an address, "
-    "the other one claims at once, in maintenance, too.",
+    "Both have listened for two more intervals, and neither is failing over or has a clone. If the winner hasn't "
+    "taken over after about 2 s, its partner does. If a gateway reports that its kernel rejects an address, its "
+    "partner takes over at once, even in maintenance.",
     (
         Column("in maintenance", UPKEEP),
         Column("health", HEALTH),
@@ -83,7 +83,7 @@ TWO_PASSIVE = Table(
         Column("node id", NODES),
     ),
     two_passive,
-    ("**this one** claims", "the other one claims"),
+    ("**this gateway** takes over", "its partner takes over"),
     "then",
 )
 
@@ -105,24 +105,25 @@ def beside_a_listener(upkeep: tuple[bool, bool], health: Any, data: Any, reading
             core.handle(events.AddressSeen("lan0", MAC, ADDRESS), now)
         core.wake(now)
     if core.role is Role.ACTIVE:
-        return "**claims**"
-    return "waits, and asks again" if asked else "waits until the other one has listened"
+        return "**takes over**"
+    return "waits, and asks again" if asked else "waits for its partner's delay"
 
 
 LISTENER = Table(
-    "One has listened, and the other one has just started",
-    "Who listens claims nothing yet. The one that has listened waits two intervals and asks the other one's kernel.",
+    "The other gateway has just started",
+    "A gateway doesn't take over during its start-up delay. Its partner waits two intervals, then probes for the "
+    "address.",
     (
         Column("in maintenance", UPKEEP),
         Column("health", HEALTH),
         Column("data", DATA),
         Column(
-            "the other one's address",
+            "its partner's address",
             {"silent": (Reading.SILENT,), "answers": (Reading.ANSWERED,), "unknown": (Reading.BLIND,)},
         ),
     ),
     beside_a_listener,
-    ("**claims**", "waits, and asks again", "waits until the other one has listened"),
+    ("**takes over**", "waits, and asks again", "waits for its partner's delay"),
     "this one",
 )
 
@@ -134,12 +135,12 @@ def two_active(served: Any, terms: Any, data: Any, health: Any, nodes: Any) -> s
     core.claim("", (), core.term)
     core.ports["lan0"].stranger_at = NOW if served[0] else None
     effects = core.handle(events.Heard("sync", replace(told, role=Role.ACTIVE)), NOW + 1)
-    return "this one releases" if events.Release in kinds(effects) else "**this one** stays, and announces itself"
+    return "this gateway releases" if events.Release in kinds(effects) else "**this gateway** stays, and announces"
 
 
 TWO_ACTIVE = Table(
     "Two active gateways hear each other",
-    "After a time in which nothing passed between them, or after one stood still as a whole.",
+    "This follows a split-brain, or the pause of a whole machine.",
     (
         Column(
             "served guests since they lost each other",
@@ -155,7 +156,7 @@ TWO_ACTIVE = Table(
         Column("node id", NODES),
     ),
     two_active,
-    ("**this one** stays, and announces itself", "this one releases"),
+    ("**this gateway** stays, and announces", "this gateway releases"),
     "then",
 )
 
@@ -187,9 +188,9 @@ def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) ->
 
 
 MOVES = Table(
-    "The active gateway is ill",
-    "A cause that both suffer from does not count, nor one for which a move did not help. The other gateway answers "
-    "with its present health before anything moves.",
+    "The active gateway is unhealthy",
+    "A fault doesn't count if both gateways have it, or if a failover didn't cure it. The passive gateway reports its "
+    "current health first.",
     (
         Column("health", HEALTH),
         Column(
@@ -201,9 +202,9 @@ MOVES = Table(
                 ),
             },
         ),
-        Column("last move for as grave a reason", {"long ago": (True,), "within 60 s, doubling": (False,)}),
+        Column("last failover for an equally serious fault", {"long ago": (True,), "within 60 s, doubling": (False,)}),
         Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)}),
-        Column("a hand-over is under way", YES_NO),
+        Column("a failover is under way", YES_NO),
     ),
     lambda health, heard, brake, taken, under_way: moves(taken, heard, brake, health, under_way),
     ("**offers** the role", "keeps the role"),
@@ -225,16 +226,17 @@ def offered(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool
 
 OFFERED = Table(
     "A passive gateway is offered the role",
-    "What it answers. The active releases only after *ready*, and only then tells the other one to claim.",
+    "The active gateway releases the addresses only after the answer *ready*. Then it lets the passive gateway take "
+    "over.",
     (
         Column("a clone is heard", YES_NO),
-        Column("a carrier on any port to the guests", YES_NO),
+        Column("a carrier on any guests' interface", YES_NO),
         Column(
             "because",
             {
-                "the other one's agent is stopped": (HandoverReason.STOP,),
-                "the other one is ill": (HandoverReason.HEALTH,),
-                "an operator asked, maintenance, or this one is preferred": (
+                "its partner's agent is stopped": (HandoverReason.STOP,),
+                "its partner is unhealthy": (HandoverReason.HEALTH,),
+                "an operator asked, maintenance, or this gateway is preferred": (
                     HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
             },
@@ -260,15 +262,15 @@ def last_writes(motive: HandoverReason, ok: bool) -> str:
 
 
 LAST_WRITES = Table(
-    "The other gateway is ready, and the database is shared",
-    "Writes are refused from then on, and the other gateway has 200 ms to confirm the last ones.",
+    "Confirming the last writes",
+    "With a shared database, new writes are refused, and the passive gateway has 200 ms to confirm the last writes.",
     (
         Column("the last writes are confirmed", YES_NO),
         Column(
             "because",
             {
-                "its agent is stopped, or it is ill": (HandoverReason.STOP, HandoverReason.HEALTH),
-                "an operator asked, maintenance, or the other one is preferred": (
+                "its agent is stopped, or it is unhealthy": (HandoverReason.STOP, HandoverReason.HEALTH),
+                "an operator asked, maintenance, or its partner is preferred": (
                     HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
             },
@@ -287,19 +289,19 @@ def granted(after_s: float, taken_back: bool) -> str:
     if taken_back:
         core.handle(events.Heard("sync", beat()), now)
     core.wake(now)
-    return "**claims**" if core.role is Role.ACTIVE else "stays passive"
+    return "**takes over**" if core.role is Role.ACTIVE else "stays passive"
 
 
 GRANTED = Table(
     "The role is passed on",
-    "The former active gateway has released the addresses, and says so. It leaves the role to the other one for 1 s; "
-    "after that they are [two passive gateways](#two-passive-gateways-hear-each-other).",
+    "The former active gateway reports that it has released the addresses. It leaves the role to its partner for 1 s. "
+    "After that they are [two passive gateways](#two-passive-gateways-hear-each-other).",
     (
-        Column("since this one said that it is ready", {"less than 0.5 s": (0.1,), "longer": (0.6,)}),
-        Column("the other one is heard as active again", YES_NO),
+        Column("since it answered *ready*", {"less than 0.5 s": (0.1,), "longer": (0.6,)}),
+        Column("its partner is heard as active again", YES_NO),
     ),
     granted,
-    ("**claims**", "stays passive"),
+    ("**takes over**", "stays passive"),
 )
 
 
@@ -322,20 +324,20 @@ def lease(found: str, lapsed: bool) -> str:
             effects = core.handle(events.Renewed(now), now)
     if events.Release in kinds(effects):
         waits = core.phase is Phase.WAITING
-        return "**releases**, and lets the other one go first" if waits else "**releases**, and listens"
+        return "**releases**, and lets its partner go first" if waits else "**releases**, and listens"
     return "renews" if events.Renew in kinds(effects) else "serves on"
 
 
 LEASE = Table(
     "The active gateway's own lease",
-    "By the clock that goes on while a machine sleeps. The wall clock decides nothing. An address that the kernel "
-    "refuses keeps no other off, and counts as ill health.",
+    "The lease runs by the boot clock, which includes sleep. A rejected address counts as a health fault, and the "
+    "remaining addresses still work.",
     (
         Column(
             "what happens",
             {
                 "a renewal is due": ("due",),
-                "the agent goes on after a standstill": ("late",),
+                "the agent goes on after a stall": ("late",),
                 "the kernel has confirmed a renewal": ("confirmed",),
                 "the kernel takes none of the addresses": ("refused",),
             },
@@ -343,7 +345,7 @@ LEASE = Table(
         Column("since the last renewal that the kernel confirmed", {"more than a lease": (True,), "less": (False,)}),
     ),
     lease,
-    ("renews", "serves on", "**releases**, and listens", "**releases**, and lets the other one go first"),
+    ("renews", "serves on", "**releases**, and listens", "**releases**, and lets its partner go first"),
 )
 
 
@@ -355,37 +357,37 @@ def on_the_wire(mac: bytes, role: str, later: bool) -> str:
     core.ports["lan0"].conflict_announced_at = float("-inf")
     effects = core.handle(events.AddressSeen("lan0", mac, ADDRESS), now)
     if events.Release in kinds(effects):
-        return "**releases**, and holds"
+        return "**releases**, then holding"
     alarm = any(isinstance(effect, events.Note) and effect.severity == "critical" for effect in effects)
     if events.Announce in kinds(effects):
         return "raises an alarm, and announces itself"
     return "raises an alarm, no more" if alarm else (
-        "notes that the other one is there" if role == "passive" else "takes it for a leftover"
+        "notes that its partner is there" if role == "passive" else "takes it for a leftover"
     )
 
 
 WIRE = Table(
-    "Somebody uses the virtual IP on the wire",
-    "In an ARP or neighbour-discovery frame that came in. At most once in 10 s is announced against it.",
+    "Another MAC uses the virtual IP",
+    "An ARP or neighbour discovery frame shows it. The gateway announces against it at most every 10 s.",
     (
         Column(
             "this gateway is",
             {
                 "passive": ("passive",),
                 "active": ("proof",),
-                "active, claimed out of a hold, and has heard nothing of the other one since": ("hold",),
+                "active after holding, with no heartbeat since": ("hold",),
             },
         ),
-        Column("its MAC", {"the other gateway's": (MAC,), "nobody's that is known": (STRANGE_MAC,)}),
-        Column("since it claimed", {"an interval or more": (True,), "less": (False,)}),
+        Column("its MAC", {"the other gateway's": (MAC,), "unknown": (STRANGE_MAC,)}),
+        Column("since it took over", {"an interval or more": (True,), "less": (False,)}),
     ),
     lambda role, mac, later: on_the_wire(mac, role, later),
     (
-        "notes that the other one is there",
+        "notes that its partner is there",
         "raises an alarm, no more",
         "raises an alarm, and announces itself",
         "takes it for a leftover",
-        "**releases**, and holds",
+        "**releases**, then holding",
     ),
 )
 
@@ -415,8 +417,8 @@ def commits(heard: bool, follows: str, waited: bool, knows: bool) -> str:
 
 COMMITS = Table(
     "A write on the active gateway",
-    "Where both gateways are to confirm each one. What is written alone exists on this gateway only, until the other "
-    "one has caught up; it is told first, and remembers.",
+    "Commits are synchronous. Before the active gateway continues alone, it notifies the passive gateway, which "
+    "remembers that its data is outdated.",
     (
         Column("the other gateway's database follows", {"yes": ("yes",), "too slowly, or not at all": ("slow", "no")}),
         Column("its heartbeats come", YES_NO),

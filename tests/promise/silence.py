@@ -62,14 +62,14 @@ def one_port(carrier: bool, answered: bool, asked: bool, proof: str, cold: bool,
 
 
 PORT = Table(
-    "What a port says",
-    "Of each port with a virtual IP, when all heartbeats are gone and five questions were asked there. *Silent*: "
-    "nobody has the address here. *Blind*: silence proves nothing here. *Since* means since the port's carrier came "
-    "up; the other gateway was seen there if it has answered, or if Ethernet heartbeats went both ways.",
+    "Reading an interface",
+    "This applies to each interface with a virtual IP, after heartbeats have stopped and five probes were sent. "
+    "*Silent* means that nobody has the address. *Blind* means that silence proves nothing. *Seen* means that an "
+    "answer came, or Ethernet heartbeats passed both ways, since the carrier came up.",
     (
         Column("carrier", YES_NO),
         Column("the other gateway's MAC answered", YES_NO),
-        Column("all questions could be sent", YES_NO),
+        Column("all probes could be sent", YES_NO),
         Column(
             "seen there since",
             {
@@ -78,12 +78,12 @@ PORT = Table(
                 "nobody": ("none",),
             },
         ),
-        Column("the other one was ever heard as active", {"yes": (False,), "no": (True,)}),
+        Column("its partner was ever heard as active", {"yes": (False,), "no": (True,)}),
         Column("nobody was heard there any more, while the other gateway still was on a cable", YES_NO),
     ),
     one_port,
     tuple(READINGS.values()),
-    "the port is",
+    "the interface is",
 )
 
 
@@ -105,8 +105,8 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
     core.now = after
     core.passive._judge(ProbeRound("", after - 0.05, sent=5))
     if core.role is Role.ACTIVE:
-        return "**claims** with what works" if "gates postpone" in str(core._drain()) else "**claims**"
-    return {Phase.HOLDING: "**holds**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
+        return "**takes over** with what works" if "gates postpone" in str(core._drain()) else "**takes over**"
+    return {Phase.HOLDING: "**holding**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
 
 
 def on_the_ports() -> dict[str, list[tuple[Reading, ...]]]:
@@ -132,13 +132,12 @@ def on_the_ports() -> dict[str, list[tuple[Reading, ...]]]:
 
 
 SILENCE = Table(
-    "The passive gateway hears nothing any more",
-    "No path has brought a heartbeat for 1.25 intervals, and a burst of questions on every path and port was not "
-    "answered by any heartbeat.",
+    "Heartbeats stop",
+    "No path has carried a heartbeat for 1.25 intervals, and probes on every path and interface brought none.",
     (
         Column("another gateway in the cluster", YES_NO),
-        Column("the virtual IP on the ports", dict(on_the_ports())),
-        Column("a [clone](deciding.md#clones) is heard", YES_NO),
+        Column("the virtual IP on the interfaces", dict(on_the_ports())),
+        Column("a [clone](../../docs/limits.md#copied-disks) is heard", YES_NO),
         Column(
             "maintenance here, or no reference address answers",
             {"yes": ((True, False), (False, True), (True, True)), "no": ((False, False),)},
@@ -146,7 +145,7 @@ SILENCE = Table(
         Column("nothing heard for three leases", YES_NO),
     ),
     lambda peer, readings, clone, gate, no_sign: silence(readings, clone, gate, no_sign, peer),
-    ("**claims**", "**claims** with what works", "**holds**", "**waits**, and asks again"),
+    ("**takes over**", "**takes over** with what works", "**holding**", "**waits**, and asks again"),
 )
 
 
@@ -164,16 +163,16 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
     core.phase, core.passive.hold = Phase.HOLDING, LeaseWait(since, now - since_lease_s, now)
     core.wake(now)
     if core.role is Role.PASSIVE:
-        return "holds on"
-    return "**claims**, and releases if the other one answers after all" if core.active.out_of_hold else "**claims**"
+        return "keeps holding"
+    return "**takes over**, and yields to a late answer" if core.active.out_of_hold else "**takes over**"
 
 
 HOLD = Table(
-    "It holds",
-    "The heartbeats are gone, but the other gateway's MAC answers for the virtual IP. Its links may be broken. Or its "
-    "agent is dead: then its kernel drops the address when the lease ends, up to 1.1 s late, and this gateway takes "
-    "it. *Silent*: a full burst is unanswered. Where Ethernet heartbeats had worked an answer alone may be forged, "
-    "and counts for two leases. Any heartbeat ends a hold at once.",
+    "Holding",
+    "Heartbeats have stopped, but the other gateway's MAC answers for the virtual IP. Either its links are broken, or "
+    "its agent is dead and its kernel will remove the address. *Silent* means that a full round of probes is "
+    "unanswered. If Ethernet heartbeats had worked, an answer may be forged and counts for two leases. Any heartbeat "
+    "ends holding.",
     (
         Column("a clone is heard", YES_NO),
         Column(
@@ -190,7 +189,7 @@ HOLD = Table(
             },
         ),
         Column(
-            "the lease that the other one told of",
+            "the announced lease",
             {
                 "runs": (-0.1,),
                 "has just ended": (0.1,),
@@ -199,7 +198,7 @@ HOLD = Table(
         ),
     ),
     hold,
-    ("holds on", "**claims**", "**claims**, and releases if the other one answers after all"),
+    ("keeps holding", "**takes over**", "**takes over**, and yields to a late answer"),
 )
 
 
@@ -223,20 +222,20 @@ def patience(end: str, settings: str, stood_still_s: float) -> str:
     for ms in range(3000):
         core.wake(last + ms / 1000)
         if core.role is Role.ACTIVE:
-            return f"**claims** after {at_most(ms / 1000)}"
+            return f"**takes over** after {at_most(ms / 1000)}"
     return "waits"
 
 
 PATIENCE = Table(
-    "How long the silence must last",
-    "Where nobody answers for the address, with heartbeats of 100 ms. A machine that stood still once may do so "
-    "again, and is given a quarter more than that time, a lease at most. Where the other gateway may have other "
-    "addresses than those that are asked for, their silence proves nothing, and it is given a whole lease.",
+    "Required length of silence",
+    "Nobody answers for the address, and the heartbeat is 100 ms. A machine that has stalled gets 25 % more than that "
+    "stall, up to a lease. If the other gateway may have different addresses, silence proves nothing for a whole "
+    "lease.",
     (
         Column(
             "the other gateway",
             {
-                "has said goodbye, or the carrier of a direct cable is gone": ("goodbye", "carrier"),
+                "sent a shutdown notice, or the carrier of a direct cable is gone": ("goodbye", "carrier"),
                 "is silent": ("silence",),
             },
         ),
@@ -248,12 +247,12 @@ PATIENCE = Table(
             },
         ),
         Column(
-            "its machine has stood still within the hour",
+            "its machine has stalled within the hour",
             {"no": (0.0,), "for 0.5 s": (0.5,), "for almost a lease": (TIMING.lease_s - 0.1,)},
         ),
     ),
     patience,
-    tuple(f"**claims** after {time}" for time in ("0.03 s", "0.16 s", "0.63 s", "2.0 s")),
+    tuple(f"**takes over** after {time}" for time in ("0.03 s", "0.16 s", "0.63 s", "2.0 s")),
 )
 
 
@@ -264,7 +263,7 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
     stale = older != "no"
     core = Core(plan(peer=not created, data=True), Start(3.0, followed=stale, behind=stale, claim=created), NOW)
     if core.role is Role.ACTIVE:
-        return "**claims**"
+        return "**takes over**"
     core.handle(events.Carrier("lan0", True), NOW)
     now = NOW + {"no": 3.1, "waits": 3.1, "waited": 63.1}[older] if listened else NOW + 1
     told = {"active": beat(), "listens": beat(Role.PASSIVE, listening=True), "listened": beat(Role.PASSIVE)}
@@ -272,42 +271,42 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
         core.handle(events.Heard("sync", told[heard]), now)
     core.wake(now)
     if core.phase is Phase.LISTENING:
-        return "listens on"
+        return "keeps listening"
     if core.passive.burst is not None:
-        return "asks by a burst; then as above"
-    return "follows" if heard == "active" else "waits until the other one has listened" if heard == "listens" else (
-        "compares itself with the other one, see below"
+        return "probes, then as above"
+    return "follows" if heard == "active" else "waits for its partner's delay" if heard == "listens" else (
+        "compares both gateways, see below"
     )
 
 
 STARTING = Table(
     "A gateway starts",
-    "It is passive, and listens for as long as *boot hold* says.",
+    "It is passive, and listens during the start-up delay.",
     (
         Column("it has just created the cluster", YES_NO),
-        Column("boot hold", {"is over": (True,), "runs": (False,)}),
+        Column("start-up delay", {"is over": (True,), "runs": (False,)}),
         Column(
             "heard",
             {
                 "nobody": ("nobody",),
                 "an active gateway": ("active",),
-                "one that listens, too": ("listens",),
-                "a passive one that has listened": ("listened",),
+                "a starting gateway": ("listens",),
+                "a passive gateway past its delay": ("listened",),
             },
         ),
         Column(
-            "the other one wrote last, as far as this one knows",
-            {"no": ("no",), "yes; *wait with older data* runs": ("waits",), "yes; it has waited": ("waited",)},
+            "its partner wrote last, as far as known",
+            {"no": ("no",), "yes; the extra wait runs": ("waits",), "yes; it has waited": ("waited",)},
         ),
     ),
     starting,
     (
-        "**claims**",
-        "listens on",
-        "asks by a burst; then as above",
+        "**takes over**",
+        "keeps listening",
+        "probes, then as above",
         "follows",
-        "waits until the other one has listened",
-        "compares itself with the other one, see below",
+        "waits for its partner's delay",
+        "compares both gateways, see below",
     ),
 )
 
@@ -327,14 +326,14 @@ def restarted(heard: str, valid: bool) -> str:
 
 
 RESTARTED = Table(
-    "An agent is restarted while its addresses are still leased",
-    "On the same boot of its machine. It asks by a burst first.",
+    "An agent starts within its lease",
+    "The machine hasn't rebooted. The agent probes first.",
     (
         Column(
-            "heard during the burst",
-            {"an active gateway": ("active",), "a passive one": ("passive",), "nobody": ("nobody",)},
+            "heard during the probes",
+            {"an active gateway": ("active",), "a passive gateway": ("passive",), "nobody": ("nobody",)},
         ),
-        Column("its lease after the burst", {"runs": (True,), "is over": (False,)}),
+        Column("its lease after the probes", {"runs": (True,), "is over": (False,)}),
     ),
     restarted,
     ("**goes on** in its term", "releases, and listens"),

@@ -35,20 +35,20 @@ def doubt(role: Role, word: ArbiterReply, required: bool) -> str:
 
 
 def words(core: Core, after_s: float) -> str:
-    what = "**claims**" if core.role is Role.ACTIVE else "**releases**"
+    what = "**takes over**" if core.role is Role.ACTIVE else "**releases**"
     if after_s < TIMING.lease_s / 2:
         return what
     return f"{what} after {after_s:.1f} s"
 
 
 ARBITER = Table(
-    "An arbiter, where one is named",
-    "The [arbiter](arbiter.md) is asked only by a gateway that does not hear the other one, and by a passive one only "
-    "where the tables above say *claims*. Times are from the last heartbeat.",
+    "With an arbiter",
+    "A gateway asks the [arbiter](../../docs/guarantees.md#arbiter) only if it can't hear the other gateway. A "
+    "passive gateway asks only if the tables above let it take over. Times count from the last heartbeat.",
     (
         Column("role", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)}),
         Column("the arbiter says", {
-            "yes": (ArbiterReply.GRANTED,), "no, the other one has its word": (ArbiterReply.DENIED,),
+            "yes": (ArbiterReply.GRANTED,), "no": (ArbiterReply.DENIED,),
             "nothing": (ArbiterReply.SILENT,)}),
         Column("it is required", YES_NO),
     ),
@@ -56,9 +56,9 @@ ARBITER = Table(
     (
         "goes on",
         "waits, and asks again",
-        "**claims**",
-        "**claims** after 1.2 s",
-        "**claims** after 4.3 s",
+        "**takes over**",
+        "**takes over** after 1.2 s",
+        "**takes over** after 4.3 s",
         "**releases**",
         "**releases** after 2.0 s",
     ),

@@ -1,0 +1,58 @@
+"""The manual's pages, split into code blocks and prose."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from tests.machines.page import FENCE
+
+REPOSITORY = Path(__file__).parents[2]
+PACKAGE, DOCS = REPOSITORY / "flask_hsmx_cluster", REPOSITORY / "docs"
+PAGES = [
+    REPOSITORY / "README.md", *sorted(DOCS.glob("*.md")),
+    *sorted(PACKAGE.rglob("*.md")), *sorted((REPOSITORY / "tests").rglob("*.md")),
+]  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Block:
+    page: Path
+    line: int
+    language: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{name(self.page)}:{self.line}"
+
+
+def name(page: Path) -> str:
+    return str(page.relative_to(REPOSITORY))
+
+
+def blocks(*languages: str) -> Iterator[Block]:
+    """Yield the code blocks in these languages, or all of them."""
+    for page in PAGES:
+        text = page.read_text()
+        for found in FENCE.finditer(text):
+            language = found[1].partition(" ")[0]
+            if language in languages or not languages:
+                yield Block(page, text.count("\n", 0, found.start()) + 1, language, found[2])
+
+
+@cache
+def prose(page: Path) -> str:
+    return FENCE.sub("", page.read_text())
+
+
+def spans(text: str) -> list[str]:
+    """Return the inline code of a text."""
+    return [" ".join(span.split()) for span in re.findall(r"`([^`]+)`", text)]
+
+
+def first_cells(page: Path) -> list[str]:
+    """Return the inline code in the first column of a page's tables."""
+    return [span for cell in re.findall(r"^\| (.*?) \|", prose(page), re.MULTILINE) for span in spans(cell)]

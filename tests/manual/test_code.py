@@ -1,0 +1,128 @@
+"""Every code block compiles, and the examples for the firmware work."""
+
+from __future__ import annotations
+
+import configparser
+import importlib.util
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from flask import Flask
+from werkzeug.security import generate_password_hash
+
+from flask_hsmx_cluster.installation import checks, unit
+from tests.machines.page import Page
+from tests.web.fake_agent import FakeAgent
+
+from .pages import DOCS, REPOSITORY, Block, blocks
+
+#: Programs that a gateway has, and the machine that runs this test may lack.
+ON_A_GATEWAY = {"apt-get", "curl", "flask", "groupadd", "ifup", "install", "journalctl", "pip", "python", "runuser",
+                "setfacl", "systemctl", "useradd", "/opt/firmware/venv/bin/pip"}  # fmt: skip
+INSTALLATION = Page(DOCS / "installation.md")
+
+
+def shell(text: str) -> None:
+    done = subprocess.run(["bash", "-n"], input=text, capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
+    commands = re.sub(r"<<'?(\w+)'?.*\n(?:.*\n)*?\1$|\\\n|'[^'\n]*'|(?:^| )#.*", "", text, flags=re.MULTILINE)
+    for program in re.findall(r"(?:^|\| |&& )\s*(?:until )?([\w./-]+)(?=\s)", commands, re.MULTILINE):
+        if program.startswith("./"):
+            assert os.access(REPOSITORY / program, os.X_OK), program
+        else:
+            assert program in {".", "cd", *ON_A_GATEWAY} or shutil.which(program), program
+    for module in re.findall(r"python -m ([\w.]+)", commands):
+        assert importlib.util.find_spec(module), module
+
+
+def json_values(text: str) -> None:
+    while text := text.strip():
+        text = text[json.JSONDecoder().raw_decode(text)[1] :]
+
+
+def ini_files(text: str) -> None:
+    for file in re.split(r"^# /.*$", text, flags=re.MULTILINE):
+        configparser.ConfigParser().read_string(file)
+
+
+CHECKS: dict[str, Callable[[str], object]] = {
+    "sh": shell, "python": lambda text: compile(text, "manual", "exec"), "json": json_values, "ini": ini_files,
+    "yaml": yaml.safe_load, "text": str,
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("block", list(blocks()), ids=str)
+def test_a_block_compiles(block: Block) -> None:
+    """The only SQL is in the restore's shell block, which the stage ``replication`` runs on a real server."""
+    CHECKS[block.language](block.text)
+
+
+@pytest.mark.parametrize("block", [each for each in blocks("python") if each.text.startswith("app.config[")], ids=str)
+def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
+    stated = Flask("stated")
+    exec(block.text, {"app": stated})
+    keys = {key: value for key, value in stated.config.items() if key.startswith("HSMX_")}
+    assert keys and "hsmx_cluster" in make_app(**keys).extensions
+
+
+def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None:
+    settings = tmp_path / "settings.py"
+    settings.write_text(f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"
+                        f"HSMX_CLUSTER_FIRMWARE_VERSION = '1.0'\nHSMX_CLUSTER_STATE_DIR = '{tmp_path}'\n")  # fmt: skip
+    example = next(block for block in blocks("python") if block.page.name == "integration.md")
+    firmware: dict[str, Any] = {"__name__": __name__}
+    exec(example.text.replace("/opt/firmware/settings.py", str(settings)), firmware)
+    app, db, hashed = firmware["app"], firmware["db"], generate_password_hash("secret", "pbkdf2:sha256:1")
+    with app.app_context():
+        db.create_all()
+        db.session.add_all(firmware["Account"](id=user, password_hash=hashed, is_administrator=user == "ada")
+                           for user in ("ada", "bob"))  # fmt: skip
+        db.session.commit()
+    for user, password, page, failover in (("ada", "wrong", 302, 302), ("bob", "secret", 200, 403),
+                                           ("ada", "secret", 200, 200)):  # fmt: skip
+        client = app.test_client()
+        token = re.findall(r'value="([^"]+)"', client.get("/login").text)[0]
+        client.post("/login", data={"name": user, "password": password, "csrf_token": token})
+        assert client.get("/network/cluster/").status_code == page
+        asked = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
+        assert asked.status_code == failover
+    with app.app_context():
+        db.engine.dispose()
+
+
+def test_the_checks_name_steps_of_the_installation() -> None:
+    headings = re.findall(r"^### (.*)$", (DOCS / "installation.md").read_text(), re.MULTILINE)
+    titles = [title for title, _text, _check in checks.STEPS.values()]
+    assert [heading for heading in headings if heading in titles] == titles
+
+
+def bash(text: str, programs: Path) -> str:
+    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=60,
+                          env={"PATH": f"{programs}:/usr/bin:/bin"})  # fmt: skip
+    return done.stdout
+
+
+def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
+    """Its manual put the app and the path of ``flask`` in the unit, and nowhere else."""
+    (block,) = INSTALLATION.blocks("Upgrading from 0.1")
+    (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
+    (tmp_path / "venv").mkdir()
+    for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{does}\n")
+        (tmp_path / name).chmod(0o755)
+    assert bash(block.text.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
+
+
+def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
+    (wait,) = set(re.findall(r"^until .*", (DOCS / "installation.md").read_text(), re.MULTILINE))
+    count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
+    assert bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {wait}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
+    assert bash(f"flask() {{ return 127; }}; {wait}; echo on", tmp_path) == "on\n"

@@ -1,0 +1,69 @@
+"""The manual has every key, setting, path, signal, alarm and finding of the source, and none that the source lacks."""
+
+from __future__ import annotations
+
+import ast
+import re
+from functools import cache
+
+import blinker
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster import signals
+from flask_hsmx_cluster.config import ConfigVars
+from flask_hsmx_cluster.settings import model
+
+from .pages import DOCS, PACKAGE, PAGES, first_cells, prose
+
+#: Keys that the source passes to ``Alarm`` or ``Finding`` in a variable.
+INDIRECT = {"certificate", "peer_certificate"}
+
+
+@cache
+def source() -> list[str]:
+    return [path.read_text() for path in PACKAGE.rglob("*.py")]
+
+
+def keys_of(*classes: str) -> set[str]:
+    """Return the first arguments of all calls, with ``*`` for the variable part of an f-string."""
+    keys = set()
+    for node in (node for text in source() for node in ast.walk(ast.parse(text))):
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") in classes and node.args:
+            parts = node.args[0].values if isinstance(node.args[0], ast.JoinedStr) else node.args[:1]
+            key = "".join(str(part.value) if isinstance(part, ast.Constant) else "*" for part in parts)
+            keys.add(key.replace("*_*", "*"))
+    return keys - {"", "*"}
+
+
+def test_alarms_and_findings() -> None:
+    assert set(first_cells(DOCS / "troubleshooting.md")) == keys_of("Alarm", "Finding") | INDIRECT
+
+
+def test_configuration_keys() -> None:
+    keys = {value for name, value in vars(ConfigVars).items() if name.isupper()}
+    assert {cell for cell in first_cells(DOCS / "configuration.md") if cell.startswith("HSMX_")} == keys
+    named = {key for page in PAGES for key in re.findall(r"HSMX_CLUSTER_\w+", page.read_text())}
+    assert not [key for key in named - keys if not any(key in text for text in source())]
+
+
+@pytest.mark.parametrize("setting", [
+    "heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s", "stale_wait_s", "preferred_delay_min",
+])  # fmt: skip
+def test_default_and_range_of_a_setting(setting: str) -> None:
+    lowest, default, highest = getattr(model, setting.upper())
+    assert f"| `{setting}` | {default} | {lowest} to {highest}" in prose(DOCS / "configuration.md")
+
+
+def test_rest_paths(app: Flask) -> None:
+    served = {
+        f"{method} {re.sub(r'<[^>]+>', 'ID', rule.rule.removeprefix('/network/cluster/'))}"
+        for rule in app.url_map.iter_rules() if "/api/" in rule.rule
+        for method in (rule.methods or set()) - {"HEAD", "OPTIONS"}
+    }  # fmt: skip
+    assert set(re.findall(r"`((?:GET|POST) api/[^`]+)`", prose(DOCS / "api.md"))) == served
+
+
+def test_signals() -> None:
+    names = {name for name, value in vars(signals).items() if isinstance(value, blinker.Signal)}
+    assert names and names <= set(first_cells(DOCS / "integration.md"))

@@ -1,0 +1,65 @@
+"""Every link, anchor and path leads somewhere. Links to other sites are not fetched."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.promise.markdown import anchor
+
+from .pages import DOCS, PACKAGE, PAGES, REPOSITORY, blocks, name, prose, spans
+
+PATH = re.compile(r"(?<![\w/.-])(?:\./)?((?:tests|sample_app|flask_hsmx_cluster|docs)/[\w./-]*\w)")
+
+
+def links(page: Path) -> list[str]:
+    return [link for link in re.findall(r"\]\(([^)]+)\)", prose(page)) if not link.startswith("https://")]
+
+
+def leads_somewhere(page: Path, link: str) -> bool:
+    file, _, fragment = link.partition("#")
+    target = page.parent / file if file else page
+    if not target.is_file():
+        return False
+    return not fragment or fragment in map(anchor, re.findall(r"^#+ (.*)$", prose(target), re.MULTILINE))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=name)
+def test_links(page: Path) -> None:
+    assert not [link for link in links(page) if not leads_somewhere(page, link)]
+
+
+def test_a_dead_link_is_noticed() -> None:
+    page = DOCS / "cli.md"
+    assert leads_somewhere(page, "api.md#errors")
+    assert not any(leads_somewhere(page, link) for link in ("none.md", "api.md#none", "#none"))
+
+
+def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
+    assert {f"docs/{page.name}" for page in DOCS.glob("*.md")} <= set(links(REPOSITORY / "README.md"))
+    linked = {(page.parent / link.partition("#")[0]).resolve() for page in PAGES for link in links(page)}
+    assert set(DOCS.resolve().iterdir()) <= linked
+
+
+def test_pages_named_in_source_and_tests() -> None:
+    sources = [path for folder in (PACKAGE, REPOSITORY / "sample_app", REPOSITORY / "tests")
+               for path in folder.rglob("*") if path.suffix in (".py", ".html", ".js", ".service", ".sh")]  # fmt: skip
+    assert not [
+        (name(path), link) for path in sources for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", path.read_text())
+        if not leads_somewhere(REPOSITORY / "README.md", link)
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("page", PAGES, ids=name)
+def test_paths_of_the_repository(page: Path) -> None:
+    code = [*spans(prose(page)), *(block.text for block in blocks("sh") if block.page == page)]
+    assert not [path for text in code for path in PATH.findall(text) if not (REPOSITORY / path).exists()]
+
+
+def test_the_guide_to_the_package_names_its_files_and_every_folder() -> None:
+    paths = re.findall(r"`((?:\w+/)+(?:\w+\.py)?)`", prose(PACKAGE / "README.md"))
+    assert not [path for path in paths if not (PACKAGE / path).exists() and not (REPOSITORY / path).exists()]
+    folders = {path.parent.name for path in PACKAGE.glob("*/__init__.py")}
+    assert folders <= {path.partition("/")[0] for path in paths}
