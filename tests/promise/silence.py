@@ -105,7 +105,7 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
     core.now = after
     core.passive._judge(ProbeRound("", after - 0.05, sent=5))
     if core.role is Role.ACTIVE:
-        return "**takes over** with what works" if "gates postpone" in str(core._drain()) else "**takes over**"
+        return "**takes over** with what works" if "delay a takeover" in str(core._drain()) else "**takes over**"
     return {Phase.HOLDING: "**holding**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
 
 
