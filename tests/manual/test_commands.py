@@ -13,7 +13,7 @@ from flask import Flask
 from flask.cli import ScriptInfo
 
 from flask_hsmx_cluster.cli import cluster
-from tests.web.fake_agent import CODE, FakeAgent
+from tests.web.fake_agent import CODE, FakeAgent, compared
 
 from .pages import DOCS, PAGES, blocks, first_cells, prose, spans
 
@@ -95,6 +95,7 @@ def test_an_example_succeeds(app: Flask, agent: FakeAgent, lines: list[str]) -> 
 @pytest.mark.parametrize("line", mentions())
 def test_a_mentioned_command_is_understood(app: Flask, formed: FakeAgent, line: str) -> None:
     """The agent may refuse it, because the placeholders name nothing that it has."""
+    formed.verb_verify = formed.verb_verified = compared  # or the command would wait for the comparison's end
     try:
         command = parse(app, line)
     except click.MissingParameter:
