@@ -56,7 +56,7 @@ def arguments(line: str) -> list[str]:
 def parse(app: Flask, line: str) -> str:
     """Parse a line without running it, and return the name of its command."""
     command, rest, names = cluster, arguments(line), []
-    while isinstance(command, click.Group) and rest:
+    while isinstance(command, click.Group) and rest and not rest[0].startswith("-"):
         names.append(rest.pop(0))
         command = command.commands[names[-1]]
     if rest or not isinstance(command, click.Group):

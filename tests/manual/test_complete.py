@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-from functools import cache
 
 import blinker
 import pytest
@@ -18,17 +17,13 @@ from .pages import DOCS, PACKAGE, PAGES, first_cells, prose
 
 #: Keys that the source passes to ``Alarm`` or ``Finding`` in a variable.
 INDIRECT = {"certificate", "peer_certificate"}
-
-
-@cache
-def source() -> list[str]:
-    return [path.read_text() for path in PACKAGE.rglob("*.py")]
+HOOK_VARIABLES = {f"HSMX_CLUSTER_{name}" for name in ("STEP", "ROLE", "REASON", "TERM")}
 
 
 def keys_of(*classes: str) -> set[str]:
     """Return the first arguments of all calls, with ``*`` for the variable part of an f-string."""
     keys = set()
-    for node in (node for text in source() for node in ast.walk(ast.parse(text))):
+    for node in (node for path in PACKAGE.rglob("*.py") for node in ast.walk(ast.parse(path.read_text()))):
         if isinstance(node, ast.Call) and getattr(node.func, "id", "") in classes and node.args:
             parts = node.args[0].values if isinstance(node.args[0], ast.JoinedStr) else node.args[:1]
             key = "".join(str(part.value) if isinstance(part, ast.Constant) else "*" for part in parts)
@@ -44,7 +39,7 @@ def test_configuration_keys() -> None:
     keys = {value for name, value in vars(ConfigVars).items() if name.isupper()}
     assert {cell for cell in first_cells(DOCS / "configuration.md") if cell.startswith("HSMX_")} == keys
     named = {key for page in PAGES for key in re.findall(r"HSMX_CLUSTER_\w+", page.read_text())}
-    assert not [key for key in named - keys if not any(key in text for text in source())]
+    assert named == keys | HOOK_VARIABLES
 
 
 @pytest.mark.parametrize("setting", [
