@@ -3,7 +3,7 @@
 Each episode gives the figures of its fault's cases, or of ``overlapping`` where there were several. Pairs with an
 arbiter have cases of their own, which begin with how it is used. The table of bounds is ``tests/chaos/bounds.py``; a
 figure beyond its bound is a failure. Records and pictures are beside the figures, in ``.work/bench/chaos-...``. See
-``docs/chaos.md``.
+``tests/README.md``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """PPPoE over fifty fail-overs: whether two gateways were ever engaged with the provider at once, and when it is back.
 
-A pair and a real access concentrator; where the kernel has no PPP the lab's stand-in for pppd dials (docs/pppoe.md).
+A pair and a real access concentrator; where the kernel has no PPP the lab's stand-in for pppd dials (tests/README.md).
 *Engaged* is a gateway from the first frame of its discovery to its PADT or, if it had no chance to send one, to its
 last frame; ``discoveries_at_once`` counts the pairs of engagements of both gateways that overlap. ``pppoe_back_*`` is
 the time from the role to the provider's agreement to an address.

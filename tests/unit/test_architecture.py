@@ -2,7 +2,6 @@
 
 import ast
 import graphlib
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -89,9 +88,3 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
-
-
-def test_the_manual_names_files_that_exist():
-    paths = re.findall(r"`((?:\w+/)+(?:\w+\.py)?)`", (PACKAGE.parent / "docs/architecture.md").read_text())
-    assert paths
-    assert not [path for path in paths if not (PACKAGE / path).exists() and not (PACKAGE.parent / path).exists()]

@@ -13,7 +13,7 @@ from sample_app.lab import Gateway
 from sample_app.lab.privileges import REPOSITORY
 
 PACKAGE = "flask_hsmx_cluster"
-MANUAL = REPOSITORY / "docs" / "upgrading.md"
+MANUAL = REPOSITORY / "docs" / "installation.md"
 
 
 def released_versions() -> list[str]:
