@@ -75,6 +75,7 @@ def every_page(
                         for view, page in tabs.items() if answer.ok and b"data-hsmx" in answer.body() else ():
                             page.goto(path)
                             yield f"{state}.{name}.{view}", page
+                            page.goto("about:blank")  # an open page would follow the next state
 
 
 def main() -> None:

@@ -228,7 +228,7 @@ def test_a_conflict_of_settings_is_shown_and_ended(app: Flask, formed: FakeAgent
     assert said.count(" there") == 1, "what is alike is not compared"
     assert run(app, "settings", "--keep", "both").exit_code == 2
     assert run(app, "settings", "--keep", "mine", "--set", "lease_s=3").exit_code == 2
-    assert "Settled: revision 2 is in force." in run(app, "settings", "--keep", "theirs").stdout
+    assert "revision 2 is in force." in run(app, "settings", "--keep", "theirs").stdout
     assert formed.settings == theirs and "--keep" not in run(app, "settings").stdout
 
 

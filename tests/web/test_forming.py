@@ -92,13 +92,13 @@ def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, age
 @pytest.mark.parametrize(
     ("name", "text", "message"),
     [
-        ("address", "", "required"),
+        ("address", "", "Enter the other gateway's address"),
         ("address", "gateway-a", "not an IP address"),
         ("address", "127.0.0.1", "loopback"),
         ("address", "10.0.0.1:0", "1 to 65535"),
         ("address", "10.0.0.1:99999999999999", "1 to 65535"),
         ("address", "http://10.0.0.1/peer?x=1", "not an IP address"),
-        ("code", "", "required"),
+        ("code", "", "Enter the pairing code"),
         ("sync-address", "", "Enter the address"),
         ("sync-port", "eth99", "no interface named"),
         ("backup-port", "back0", "Enter the address on back0"),
