@@ -385,7 +385,7 @@ def test_watch_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) 
         assert seen == []
         result = run(app, "watch", "--once", "--after", "5")
     assert [number for _kind, number in seen] == list(range(6, 121)) and "120" in result.stdout.splitlines()[-1]
-    assert "Alarm: heartbeats over Sync link: Event 118" in result.stdout
+    assert "Alarm: no heartbeats (Sync link): Event 118" in result.stdout
 
 
 def test_events_have_signals_of_their_own(app: Flask, formed: FakeAgent) -> None:

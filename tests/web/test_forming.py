@@ -100,7 +100,7 @@ def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, age
         ("address", "http://10.0.0.1/peer?x=1", "not an IP address"),
         ("code", "", "Enter the pairing code"),
         ("sync-address", "", "Enter the address"),
-        ("sync-port", "eth99", "no interface named"),
+        ("sync-port", "eth99", "no interface eth99"),
         ("backup-port", "back0", "Enter the address on back0"),
     ],
 )
