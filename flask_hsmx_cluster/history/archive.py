@@ -94,7 +94,7 @@ class Archive:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.changes = 0  #: rises with each write
+        self.changes = 0  #: rises with each write that can change the timeline; most samples do not
         self._lock = threading.Lock()
 
     def add(self, node: str, events: Sequence[tuple[float, Json]] = (), samples: Sequence[Sample] = ()) -> None:
@@ -111,7 +111,8 @@ class Archive:
             for table in (table for table, rows in zip(KEPT, (events, samples), strict=True) if rows):
                 db.execute(f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
                            "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)", (number, KEPT[table]))  # fmt: skip
-            self.changes += 1
+            if events or any(sample.edge for sample in samples):
+                self.changes += 1
 
         if events or samples:
             self._use(write)

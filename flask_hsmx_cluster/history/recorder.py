@@ -86,10 +86,10 @@ class Recorder:
 
         :param only_changes: store it only if a role or the event log has changed since the last sample.
         """
-        roles = seen["node"]["role"], seen["peer"]["role"] if seen["peer"] else ""
+        role, peer_role = seen["node"]["role"], seen["peer"]["role"] if seen["peer"] else ""
         with self._lock:
             last, at, now, recorded = self._last, time.time(), boot_time_s(), self._cluster.store.recorded
-            moved = last is None or roles != (last.role, last.peer_role)
+            moved = last is None or (role, peer_role) != (last.role, last.peer_role)
             jumped = last is not None and abs(at - last.at - (now - self._sampled_at)) > 5
             happened = recorded != self._recorded
             if only_changes and not (moved or jumped or (happened and now - self._sampled_at > 10)):
@@ -100,7 +100,7 @@ class Recorder:
                 number, off_since = last.id, last.at if now - self._sampled_at > GAP_S else None
             edge = moved or jumped or happened or off_since is not None or now - self._edge_at > EDGE_INTERVAL_S
             # Ids follow the clock, so they also rise after a damaged file was deleted.
-            self._last = Sample(max(number + 1, int(at)), at, *roles, off_since, int(edge), *_values(seen))
+            self._last = Sample(max(number + 1, int(at)), at, role, peer_role, off_since, int(edge), *_values(seen))
             self._sampled_at, self._edge_at, self._recorded = now, now if edge else self._edge_at, recorded
             self.pending.append(self._last)
             self._archive.add(self._cluster.node_id, samples=list(self.pending))

@@ -1,8 +1,9 @@
 """The history after 5,000 events and 30 days of samples on each gateway: time to draw, and space on disk.
 
-Two real agents without a network, and the real pages behind a control socket. ``strip`` is the 30-day strip right after
-a new sample, from the request to the HTML; ``strip_cached`` is the next request. ``minute`` is the processor time of
-one gateway's two jobs in a minute, including the other gateway's answer.
+Two real agents without a network, and the real pages behind a control socket. All times are processor time of agent
+and web app together. ``strip`` is the 30-day strip right after a new event, from the request to the HTML;
+``strip_cached`` is the next request. ``minute`` is one gateway's work in an idle minute: a sample, the copy of the
+other gateway's rows, and its own answer to that request.
 """
 
 from __future__ import annotations
@@ -55,17 +56,19 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
         for path in ("/strip", "", f"/incidents/{link}"):  # compiles the templates
             get(path)
         for _ in range(left):
-            figures = {"minute": _ms(partial(pair.run, 1), time.process_time) / 2}
+            pair.run(2)
+            figures = {"minute": _ms(partial(pair.run, 1)) / 2}
+            pair.record("A", "settings", "info", "Settings were changed.")
             for case, path in (("strip", "/strip?span=month"), ("strip_cached", "/strip?span=month"),
                                ("history_page", "?span=month"), ("incident_page", f"/incidents/{link}")):  # fmt: skip
-                figures[case] = _ms(partial(get, path), time.perf_counter)
+                figures[case] = _ms(partial(get, path))
             figures["strip_size"] = len(get("/strip?span=month")) / 1000
             figures["file"] = world.a.service._history.archive.path.stat().st_size / 1000
             results.add({case: figures[case] for case in cases})
         world.close()
 
 
-def _ms(work: Callable[[], object], clock: Callable[[], float]) -> float:
-    began = clock()
+def _ms(work: Callable[[], object]) -> float:
+    began = time.process_time()
     work()
-    return (clock() - began) * 1000
+    return (time.process_time() - began) * 1000

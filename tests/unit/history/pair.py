@@ -97,7 +97,7 @@ class Pair:
 
         def snapshot() -> Json:
             seen, heard = plain(), other not in self.dead
-            seen["node"] |= {"since_s": 0.0, "why": ""}
+            seen["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
             seen["peer"]["role"] = self.world.gateways[other].heartbeat.role if heard else "unknown"
             seen["paths"] = [{"name": "sync", "kind": "sync", "state": "up" if heard else "down", "port": "sync0",
                               "local": "", "remote": "", "rtt_ms": self.rtt_ms, "loss_percent": 0.0}]

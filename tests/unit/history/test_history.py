@@ -114,11 +114,11 @@ def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
     sound = {"received": NOON, "sent": NOON, "newest": {"event": 0, "sample": 0}, "events": [], "samples": []}
     event = {"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
-    before = file_of(pair, "A").changes
+    before = file_of(pair, "A").path.read_bytes()
     for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
         pair.world.b.service._rpc.handle("history", lambda _sender, _arguments, reply=reply: reply)
         assert "cannot be read" in pair.job("A", "copy history")
-    assert file_of(pair, "A").changes == before
+    assert file_of(pair, "A").path.read_bytes() == before
 
 
 def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
