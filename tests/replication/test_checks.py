@@ -81,7 +81,7 @@ def test_less_on_the_passive_is_refused_with_the_remedy(gateways: TwoGateways) -
         require_same(gateways)
     assert "migration on gw-b" in refused.value.remedy
     gateways.b.execute("DROP TABLE log")
-    with pytest.raises(SchemaMismatch, match=r"public\.log, and gw-b does not have it.*1 more difference"):
+    with pytest.raises(SchemaMismatch, match=r"public\.log, but gw-b does not have it.*Similar findings: 1"):
         require_same(gateways)
 
 
