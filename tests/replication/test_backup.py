@@ -1,4 +1,4 @@
-"""A backup by the firmware's own database user, and its way back on a running pair. As docs/database.md has it."""
+"""A backup by the firmware's own database user, and its way back on a running pair. As docs/operating.md has it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from sample_app.lab.postgres import PostgresServer, binaries
 from .conftest import DATABASE, OWNER, Pair
 from .gateways import SCOPE, TwoGateways
 
-PAGE = Path(__file__).parents[2] / "docs" / "database.md"
+PAGE = Path(__file__).parents[2] / "docs" / "operating.md"
 AS_OWNER = f"runuser -u {OWNER} --"
 TABLES = ("voucher", "room", "guest", "stay", "setting", "link", "log", "licence")
 

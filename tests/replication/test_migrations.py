@@ -88,7 +88,7 @@ def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGate
 
 
 def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
-    """The script of docs/migrations.md."""
+    """The script of docs/shared-data.md."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
     a, b = gateways.a, gateways.b
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'x')")
