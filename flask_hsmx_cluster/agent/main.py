@@ -31,6 +31,7 @@ from ..linux.clock import boot_time_s
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..sentence import Sentence
+from ..settings import trial
 from .api import AgentAPI
 from .config import AgentConfig
 from .control_server import ControlServer
@@ -175,7 +176,7 @@ def run(config: AgentConfig) -> None:
 
     def start_jobs(found: Periodic) -> None:
         for name, (period_s, work) in found.items():
-            jobs.every(name, period_s, work)
+            jobs.every(name, period_s, work, apart=name == trial.JOB)  # others may hang on a link that it must restore
 
     service.when_shared(lambda: start_jobs(service.data_jobs()))
     start_jobs(service.periodic_jobs())

@@ -12,7 +12,7 @@ from ipaddress import ip_interface
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.addressing import ADDRESS_REMEDY, PORT_NAME, NetworkIndex, Port, address_fault, own_addresses
+from ..settings.addressing import PORT_NAME, NetworkIndex, Port, address_fault, bad_address, own_addresses
 from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
 from ..settings.values import Address, Interface
 from .config import (
@@ -96,7 +96,7 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
 def _check_entries(settings: Settings) -> Iterator[Finding]:
     for where, entry in entries(settings):
         if fault := address_fault(entry.address):
-            yield Finding("address", f"{entry.address} {fault}.", ADDRESS_REMEDY, f"{where}.address")
+            yield bad_address(entry.address, fault, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
             yield Finding("port_missing", Sentence("%(address)s has no valid interface.", address=entry.address),
                           Sentence("Choose an interface."), f"{where}.port")

@@ -99,7 +99,7 @@ def looked_at(page: Any, name: str) -> None:
 
 def paste_aliases(page: Any, pair: SimpleNamespace) -> None:
     """Paste a list with a mistake; nothing of it is taken until it is corrected."""
-    page.goto(pair.a + CLUSTER)
+    page.goto(f"{pair.a}{CLUSTER}?tab=settings")
     page.click("a:text-is('IP aliases and networks')")
     page.click("summary:has-text('Add many IP aliases')")
     page.fill("#list-lines", f"{ALIASES[0]} web server\n10.0.0.300 mail\n{ALIASES[1]}\n{ALIASES[2]} old printer\n")
@@ -127,7 +127,7 @@ def add_network(page: Any) -> None:
 
 def remove_alias(page: Any, address: str) -> None:
     page.check(f"tr:has(th:has-text('{address}')) input[type=checkbox]")
-    page.click("button:text('Remove what is ticked')")
+    page.click("button:text('Remove selected')")
     page.wait_for_selector(f"th:has-text('{address}')", state="detached")
 
 

@@ -346,7 +346,7 @@ def test_an_operator_ends_a_hold_and_it_is_recorded_who_did() -> None:
     assert world.machines["b"].handovers[-1].ok and active(world) == ["a", "b"], "what the operator was told"
     assert "double" in world.kinds("a"), "and is shown"
     note = next(note for note in world.machines["b"].notes if note.kind == "active")
-    assert "Ada ended the wait" in note.text and "lan0: its address answers" in note.evidence
+    assert "Ada forced a takeover" in note.text and "the virtual IP answered on lan0" in note.evidence
     world.cut = set()
     world.run(1)
     assert len(active(world)) == 1 and world.serving() == active(world), "healed: one stays"

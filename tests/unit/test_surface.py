@@ -21,6 +21,10 @@ from flask_hsmx_cluster.settings.revisions import Revision, RevisionRefused
 from ..upgrade.surface import KEY, examples, surface
 
 RELEASED = sorted((Path(__file__).parents[1] / "upgrade").glob("released-*.txt"))
+#: Facts whose value is English prose. They must exist, but may be reworded.
+PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
+#: The explanation in a rule for a table is prose, too.
+WHY = re.compile(r"""why=('[^']*'|"[^"]*")""")
 
 
 def released(path: Path) -> dict[str, str]:
@@ -36,6 +40,9 @@ def is_kept(name: str, before: str, now: str | None) -> bool:
     """Return whether callers of a release notice nothing. They may be asked for less than before, never for more."""
     if now is not None and name.endswith(" needs"):
         return set(now.split(", ")) <= {*before.split(", "), ""}
+    if now is not None and name in PROSE:
+        return re.split("['\"]", now)[0] == re.split("['\"]", before)[0]  # an argument keeps its position
+    before, now = WHY.sub("why", before), now and WHY.sub("why", now)
     return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")
 
 

@@ -173,7 +173,7 @@ def test_nothing_else_is_removed(client: FlaskClient, formed: FakeAgent, data: d
 
 def test_the_settings_page_does_not_lose_them(client: FlaskClient, formed: FakeAgent) -> None:
     fill(formed, 3)
-    page = client.get(f"{PREFIX}/")
+    page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
     data = {
         "base_revision": "1", "enabled": "y", "vip0-address": "10.0.0.100/24", "vip0-port": "lan0",

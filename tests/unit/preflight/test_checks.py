@@ -81,7 +81,7 @@ def test_two_systems_from_one_image() -> None:
     same = one(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
     assert same.key == "machine_id_same" and not same.blocking and "Let B leave" in same.remedy
     same = one(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
-    assert same.key == "host_key_same" and not same.blocking and "Let B leave" in same.remedy
+    assert same.key == "host_key_same" and not same.blocking and "Run on B" in same.remedy
 
 
 def test_facts_of_a_gateway_that_does_not_tell_of_its_image() -> None:
@@ -256,7 +256,7 @@ def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
 
 def test_every_finding_is_in_the_table() -> None:
     root = Path(checks.__file__).parents[1]
-    elsewhere = {"replication", "installation", "web", "web.py"}  # their findings are no part of preflight
+    elsewhere = {"replication", "installation", "rehearsal", "web", "web.py"}  # their findings are not preflight's
     sources = [path for path in root.rglob("*.py") if not elsewhere & set(path.relative_to(root).parts)
                or path.stem in ("table_schema", "preflight", "manager", "alarms")]
     used = {key for source in sources for key in re.findall(r'Finding\(\s*"(\w+)"', source.read_text())}
