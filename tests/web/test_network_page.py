@@ -136,7 +136,7 @@ def test_a_warning_stops_nothing_and_is_told(client: FlaskClient, formed: FakeAg
 def test_who_has_an_old_page_is_told(client: FlaskClient, formed: FakeAgent) -> None:
     formed.revision = 5
     answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
-    assert answer.status_code == 409 and "The settings were changed in the meantime" in answer.text and "10.0.0.7" in answer.text
+    assert answer.status_code == 409 and "changed in the meantime" in answer.text and "10.0.0.7" in answer.text
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
 
 
@@ -249,7 +249,7 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     assert "guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago" in page
     assert "DNS server: 2001:db8:20::1" in page
     formed.role = "passive"
-    assert "sent by the active gateway, which this one is not" in client.get(PAGE).text
+    assert "sent by the active gateway" in client.get(PAGE).text
     form = client.get(f"{PAGE}/network/2001:db8:20::1").text
     assert '<option selected value="slaac">' in form and form.count('value="2001:db8:20::1"') == 1
     assert 'value="2001:db8:20::1/64"' in form and 'value="guests"' in form

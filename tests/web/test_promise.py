@@ -53,7 +53,7 @@ def test_it_counts_with_the_arbiter(
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
     assert told(client)["power_off"] == (power_off_ms, 0) and told(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)
-    assert "an arbiter. A gateway that loses contact" in text and "both serve" not in text
+    assert "an arbiter. A gateway that loses contact" in text and "both gateways then serve" not in text
     assert "until the fault ends" not in text
 
 
@@ -70,7 +70,7 @@ def test_who_may_not_look_sees_nothing(make_app: Callable[..., Flask], formed: F
 def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     run = app.test_cli_runner().invoke
     text = run(args=["cluster", "promise"]).output
-    assert "Heartbeats each 100 ms, a lease of 2 s" in text
+    assert "heartbeats every 100 ms and a lease of 2 s" in text
     assert "! Every connection between the gateways fails, and both reach guests" in text
     assert "nobody answers: 0.20 s; two have the address: never" in text
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)

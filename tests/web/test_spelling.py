@@ -19,7 +19,7 @@ ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at i
 def test_the_page_shows_what_it_will_add(client: FlaskClient, formed: FakeAgent) -> None:
     url, data = f"{PREFIX}/networks/add/list", {"list-base_revision": "1", "list-lines": TABLE}
     page = client.post(url, data={**data, "preview": "1"}).text
-    for text in ("2 IP aliases will be added", "10.0.0.8/24", ">&lt;web&gt;</td>", "“Hotel”", "“Owner” is left out"):
+    for text in ("2 IP aliases will be added", "10.0.0.8/24", ">&lt;web&gt;</td>", "“Hotel”", "“Owner” is ignored"):
         assert text in page
     assert "aliases" not in held(formed)
     assert client.post(url, data=data).status_code == 303 and held(formed)["aliases"] == ROWS
