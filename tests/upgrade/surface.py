@@ -97,6 +97,7 @@ def _names() -> Lines:
 def _module(module: ModuleType) -> Lines:
     for name, value in vars(module).items():
         own = getattr(value, "__module__", module.__name__) == module.__name__ or name in getattr(module, "__all__", ())
+        own = own or isinstance(value, str)  # a Sentence names the module of its class
         if name.startswith("_") or inspect.ismodule(value) or not own or name in ("annotations", "TYPE_CHECKING"):
             continue
         where = f"{module.__name__}.{name}"
