@@ -122,6 +122,6 @@ def test_the_settings_tell_of_them(app: Flask, formed: FakeAgent) -> None:
     held(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
     held(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
     told = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
-    assert "Network guests:" in told and "IP aliases:" in told
+    assert "Network 10.20.0.1/16:" in told and "guests" in told and "IP alias" in told
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
     assert held(formed)["aliases"], "what is not edited stays"

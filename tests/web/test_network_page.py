@@ -89,7 +89,7 @@ def test_the_page_says_how_long_it_takes_and_what_was_not_looked_for(client: Fla
     formed.unprobed = 250
     assert "takes ten seconds" in client.get(PAGE).text
     add(client, "alias", address="10.0.0.7", port="lan0")
-    assert "250 of the new addresses were not looked for" in client.get(PAGE).text
+    assert "250 of the new addresses were not probed" in client.get(PAGE).text
 
 
 def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
