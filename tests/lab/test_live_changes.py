@@ -211,7 +211,7 @@ def test_ports_are_renamed_and_the_settings_follow(lab: Lab) -> None:
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         for gateway in lab.gateways:
             gateway.namespace.ip("link set lan0 name wan0", "link set sync0 name cable0")
-        with pytest.raises(ChecksFailed, match="no network port wan9"):
+        with pytest.raises(ChecksFailed, match="no interface wan9"):
             edit(active, virtual((VIP[0], "wan9")))
         edit(active, both(link("sync", "10.99.0.{}/24", "cable0"), virtual((VIP[0], "wan0"), (VIP6[0], "wan0"))))
         in_step(lab)

@@ -177,7 +177,7 @@ def test_status_json_is_the_status(client: Any, formed: FakeAgent) -> None:
     found = client.get(PREFIX + "/status.json").json
     assert found["node"]["id"] == OWN_ID and "parts" not in found
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
-    assert "This gateway is active" in parts["headline"] and "<svg" in parts["diagram"]
+    assert "gateway-a is active" in parts["headline"] and "<svg" in parts["diagram"]
 
 
 def test_status_json_without_agent(client: Any) -> None:

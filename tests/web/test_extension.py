@@ -270,7 +270,7 @@ def test_base_template_of_the_host(tmp_path: Path, make_app: Any, formed: FakeAg
     app.template_folder = str(templates)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
-    assert "<nav>Firmware</nav>" in page and "cluster.css" in page and "This gateway is active" in page
+    assert "<nav>Firmware</nav>" in page and "cluster.css" in page and "gateway-a is active" in page
     assert client.get(PREFIX + "/events").text == "our own list"
 
 

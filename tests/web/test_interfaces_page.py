@@ -63,7 +63,7 @@ def test_two_columns_for_every_configured_port_but_the_cables(client: Any, forme
     assert [value(page, f"interfaces-{at}-port") for at in (0, 1)] == ["lan0", "wan0"]
     assert "interfaces-2-port" not in page, "neither cables nor ports without an address"
     assert value(page, "interfaces-1-mine") == MINE and value(page, "interfaces-1-other") == ""
-    assert "sync0 and back0, the cables between the gateways" in page
+    assert "Sync and backup links (sync0 and back0)" in page
     assert "dsl0: the address comes from DHCP" in page
     assert ("peer_ports", {}) not in formed.calls, "the other gateway is asked on demand only"
 
@@ -88,18 +88,19 @@ def test_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -
     assert notes(page) == ["✓ wan0: gateway-a has 203.0.113.2/29, 2001:db8:9::2/64.",
                            "✓ wan0: gateway-b has 203.0.113.3/29, 2001:db8:9::3/64."]
     assert value(page, "interfaces-1-other") == OTHER
-    assert save(client, interfaces__1__other=OTHER, base_revision="2", heartbeat_ms="200").location == PREFIX + "/"
+    answer = save(client, interfaces__1__other=OTHER, base_revision="2", heartbeat_ms="200")
+    assert answer.location == PREFIX + "/?tab=settings"
 
 
 def test_after_saving_the_page_says_what_the_other_kernel_really_has(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[-1]["addresses"] = ["203.0.113.6/29"]
     page = client.get(save(client, interfaces__1__other="203.0.113.3/29").location).text
     assert notes(page)[1] == ("✕ wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing; "
-                              "203.0.113.6/29 is not of these settings.")
+                              "203.0.113.6/29 is not in these settings.")
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     page = client.get(PREFIX + "/?read_back=1").text
     assert notes(page)[0] == "! gateway-b does not answer. Check the cable."
-    assert notes(page)[2] == "✕ wan0: gateway-b has not answered: what it has is not known."
+    assert notes(page)[2] == "✕ wan0: gateway-b did not answer."
 
 
 def test_reading_back_keeps_what_was_typed(client: Any, formed: FakeAgent) -> None:
@@ -117,14 +118,14 @@ def test_a_field_that_is_emptied_leaves_the_gateway_to_itself(client: Any, forme
 
 def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: FakeAgent) -> None:
     answer = save(client, node=PEER_ID, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
-    assert answer.status_code == 409 and "gateway-a answers here now" in answer.text
+    assert answer.status_code == 409 and "gateway-a answers at this address now" in answer.text
     assert value(answer.text, "interfaces-1-mine") == MINE and value(answer.text, "interfaces-1-other") == OTHER
 
 
 @pytest.mark.parametrize(("changes", "field", "words"), [
     ({"interfaces__1__other": "203.0.113.2/29"}, "interfaces-1-other", "203.0.113.2 is in use: gateway-a has it"),
     ({"interfaces__1__other": "10.0.0.100/24"}, "interfaces-1-other", "is a virtual IP"),
-    ({"interfaces__1__other": "203.0.113.9/29"}, "interfaces-1-other", "in different networks"),
+    ({"interfaces__1__other": "203.0.113.9/29"}, "interfaces-1-other", "in different subnets"),
     ({"interfaces__1__other": "203.0.113.7/29"}, "interfaces-1-other", "the broadcast address"),
     ({"interfaces__1__other": "203.0.113.0/29"}, "interfaces-1-other", "the address of its network"),
     ({"interfaces__1__other": "224.0.0.9/24"}, "interfaces-1-other", "a multicast address"),
@@ -154,7 +155,7 @@ def test_what_the_agents_find_stands_beside_its_field(client: Any, formed: FakeA
     finding = Finding("port_missing", "gateway-b has no interface wan0.", "", f"interfaces.wan0.{PEER_ID}")
     formed.refusals["propose"] = ChecksFailed([finding])
     answer = save(client, interfaces__1__other=OTHER)
-    assert "no network port wan0" in messages(answer.text, "interfaces-1-other")
+    assert "no interface wan0" in messages(answer.text, "interfaces-1-other")
 
 
 @pytest.mark.parametrize("name", ["<script>alert(1)</script>", "../../etc/passwd", "wan0\x1b[2J", "x" * 5000, ""])
@@ -181,7 +182,7 @@ def test_more_ports_than_the_page_has_room_for(client: Any, formed: FakeAgent) -
     last = {"port": "lan0.99", "addresses": {OWN_ID: ["10.99.99.1/24"]}, "apart": False}
     formed.settings["interfaces"] = [last]
     page = client.get(PREFIX + "/").text
-    assert value(page, "interfaces-0-port") == "lan0.99" and "37 more ports are not shown here" in page
+    assert value(page, "interfaces-0-port") == "lan0.99" and "37 more interfaces are not shown here" in page
     assert page.count('<fieldset class="hsmx-link">') == 64
     changed = {"interfaces-0-port": "wan0", "interfaces-0-mine": MINE, "interfaces-0-other": OTHER}
     assert client.post(PREFIX + "/", data={**GOOD, **changed}).status_code == 303
@@ -213,8 +214,8 @@ def test_the_icon_replaces_nothing_that_was_typed(client: Any, formed: FakeAgent
                   interfaces__1__other="203.0.113.4/29")
     assert value(answer.text, "interfaces-1-other") == "203.0.113.4/29"
     assert notes(answer.text)[:2] == [
-        "✓ lan0: the other gateway has what stands here.",
-        "! wan0: what stands here was kept. The other gateway has 203.0.113.3/29, 2001:db8:9::3/64.",
+        "✓ lan0: the other gateway has these addresses.",
+        "! wan0: your input was kept. The other gateway has 203.0.113.3/29, 2001:db8:9::3/64.",
     ]
 
 
@@ -234,7 +235,7 @@ def test_the_icon_with_hostile_names(client: Any, formed: FakeAgent) -> None:
     assert "49" not in " ".join(notes(answer.text)) and len(notes(answer.text)) == 8
     formed.peer_ports = [port(f"port{at}", "203.0.113.3/29") for at in range(1000)]
     answer = save(client, action="fetch_interfaces")
-    assert notes(answer.text)[-1] == "! 982 more are unmatched." and len(notes(answer.text)) == 21
+    assert notes(answer.text)[-1] == "! 982 more interfaces have no match." and len(notes(answer.text)) == 21
     formed.peer_ports *= 10
     answer = save(client, action="fetch_interfaces")
     assert len(notes(answer.text)) == 1 and value(answer.text, "interfaces-1-other") == ""
@@ -249,7 +250,7 @@ def test_the_icon_with_hostile_names(client: Any, formed: FakeAgent) -> None:
 def test_who_may_only_look_changes_nothing(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     page = client.get(PREFIX + "/?read_back=1").text
-    assert "203.0.113.2/29" in page and "You may look at these settings" in page
+    assert "203.0.113.2/29" in page and "You can view these settings" in page
     assert save(client, interfaces__1__other=OTHER).status_code == 403
     assert save(client, action="fetch_interfaces").status_code == 403
     assert client.get(PREFIX + "/api/interfaces").status_code == 200

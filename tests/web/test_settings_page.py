@@ -67,17 +67,17 @@ def test_the_network_of_guests_is_not_cut_because_the_other_gateway_is_off(forme
     assert diagram(status)["network"]["state"] == "down"
 
 
-def test_an_address_that_the_kernel_refuses_is_not_said_to_answer() -> None:
+def test_an_address_that_the_kernel_refuses_is_not_said_to_answer(formed: FakeAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
-    status = {"cluster": {}, "node": {"role": "active"}, "peer": None, "virtual_ips": vips}
-    assert words.headline(status) == "gateway-a answers on 10.0.0.100."
-    assert words.headline({**status, "virtual_ips": vips[1:]}) == "This gateway is active, but answers on no address."
+    status = formed.verb_status() | {"virtual_ips": vips}
+    assert "gateway-a answers on 10.0.0.100." in words.details(status)
+    assert "gateway-a answers on no virtual IP." in words.details({**status, "virtual_ips": vips[1:]})
 
 
 def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     for text in ("gateway-a answers on 10.0.0.100.", "gateway-b is passive.",
-                 "For 1 day 2 h: took over: 5 of 5 probes unanswered on sync and on backup.",
+                 "because an operator requested a failover.",
                  "Would a failover work now?", "not replicated"):
         assert text in page
     for name, text in GOOD.items():
@@ -129,7 +129,7 @@ def test_agent_absent(client: Any) -> None:
     for path in ("/", "/events", "/failover", "/create", "/join", "/conflict"):
         answer = client.get(PREFIX + path)
         assert answer.status_code == 503
-        assert "The cluster agent is not running on this gateway." in answer.text
+        assert "The cluster agent is not running on this gateway" in answer.text
         assert "systemctl start hsmx-cluster-agent" in answer.text
     assert save(client).status_code == 503
 
@@ -153,7 +153,7 @@ def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
     formed.delivered = False
     save(client)
     page = client.get(PREFIX + "/").text
-    assert "it gets this as soon as it is" in page and "does not have the latest settings yet" in page
+    assert "It gets the settings automatically" in page and "does not have the latest settings yet" in page
     formed.alarms = [{"key": "settings_unfit", "severity": "critical", "text": "They do not fit gateway-b.",
                       "remedy": "Change them.", "since_s": 3}]
     page = client.get(PREFIX + "/").text
@@ -173,14 +173,14 @@ FIELD_CHECKS = [
     ("vip0-address", "fe80::1%lan0/64", "not an IP address"),
     ("vip0-address", "10.0.0.100", "prefix length, for example 10.0.0.100/24"),
     ("vip0-address", "10.0.0.100/33", "1 to 32"),
-    ("vip0-address", "10.0.0.100/255.0.255.0", "is no netmask"),
+    ("vip0-address", "10.0.0.100/255.0.255.0", "is not a netmask"),
     ("vip0-address", "the usual one", "not an IP address"),
     ("vip0-address", "", "Enter the address"),
     ("vip0-address", "<img src=x onerror=alert(1)>", "not an IP address"),
     ("vip0-address", "{{7*7}}{0.__class__}", "not an IP address"),
     ("vip0-port", "eth99", "no interface eth99"),
     ("vip0-port", "", "Choose the interface"),
-    ("vip0-port", "{0.__class__}\"><script>", "no port named"),
+    ("vip0-port", "{0.__class__}\"><script>", "has no interface"),
     ("sync-mine-address", "", "Enter the address"),
     ("sync-other-address", "nonsense", "not an IP address"),
     ("backup-other-address", "", "Enter the address"),
@@ -211,14 +211,14 @@ def test_field_checks_lose_nothing(client: Any, formed: FakeAgent, name: str, te
 
 WHOLE_FORM_CHECKS = [
     ({"vip0__address": "10.0.0.1/24"}, "vip0-address", "own address"),
-    ({"vip0__address": "10.9.0.100/24"}, "vip0-address", "tick that it need not"),
+    ({"vip0__address": "10.9.0.100/24"}, "vip0-address", "allow an address outside"),
     ({"vip1__address": "10.0.0.100/24", "vip1__port": "lan0"}, "vip1-address", "entered twice"),
     ({"sync__mine__address": "192.168.254.9/30"}, "sync-mine-address", "does not have the address"),
     ({"sync__other__address": "192.168.254.1/30"}, "sync-other-address", "Both gateways have"),
-    ({"backup__mine__port": "sync0", "backup__mine__address": "192.168.254.1/30"}, "backup-mine-port", "one cable"),
+    ({"backup__mine__port": "sync0", "backup__mine__address": "192.168.254.1/30"}, "backup-mine-port", "One cable"),
     ({"backup__other__address": "192.168.254.2/30"}, "backup-other-address", "do not overlap"),
     ({"heartbeat_ms": "1000"}, "lease_s", "Make the lease longer"),
-    ({"references": "10.0.0.100"}, "references", "proves nothing"),
+    ({"references": "10.0.0.100"}, "references", "does not test the network"),
 ]
 
 
@@ -252,7 +252,7 @@ def test_findings_of_the_agent_stand_beside_the_field(client: Any, formed: FakeA
 
 def test_second_virtual_ip_alone_is_found(client: Any, formed: FakeAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
-    assert "Enter the address" in messages(answer.text, "vip0-address")
+    assert "Enter the virtual IP" in messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
@@ -268,7 +268,7 @@ def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
         {"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}]}
     formed.revision = 7
     answer = save(client)
-    assert answer.status_code == 409 and "Somebody saved other settings meanwhile" in answer.text
+    assert answer.status_code == 409 and "The settings were changed while you were typing" in answer.text
     assert "10.0.0.200/24 on lan0" in answer.text and "≠" in answer.text
     assert value(answer.text, "vip0-address") == "10.0.0.100/24"
     assert value(answer.text, "base_revision") == "7"
@@ -304,7 +304,7 @@ def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAge
     answer = save(client, node="b" * 32, vip0__address="10.0.0.77/24",
                   sync__mine__address="192.168.254.2/30", sync__other__address="192.168.254.1/30")
     assert answer.status_code == 409 and "propose" not in dict(formed.calls)
-    assert "gateway-a answers here now" in answer.text and value(answer.text, "node") == "a" * 32
+    assert "gateway-a answers at this address now" in answer.text and value(answer.text, "node") == "a" * 32
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
@@ -321,7 +321,7 @@ def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: 
 def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
-    row = page[page.index('<th scope="row">sync'):]
+    row = page[page.index('<th scope="row">Sync link'):]
     assert "%" not in row[: row.index("</tr>")]
 
 
@@ -334,7 +334,7 @@ def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> Non
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "sync-other-port") == "sync0"
     assert value(answer.text, "backup-other-address") == "1.2.3.4/24"
-    assert "back0: the other gateway has no port of this name" in answer.text
+    assert "back0: the other gateway has no interface of this name" in answer.text
     assert value(answer.text, "vip0-address") == "half typed"
 
 

@@ -231,7 +231,7 @@ def test_those_who_wait_for_the_other_gateway_leave_room_for_everything_else(
     for thread in threads:
         thread.start()
     _wait_for(lambda: len(answers) == len(verbs) - control_server.MAX_PATIENT)
-    assert all("others wait" in answer["error"]["message"] for answer in answers)
+    assert all("are waiting" in answer["error"]["message"] for answer in answers)
     assert server._places._value >= control_server.MAX_RELAYED + 2  # type: ignore[attr-defined]
     service.gate.set()
     for thread in threads:

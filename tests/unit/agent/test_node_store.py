@@ -376,7 +376,7 @@ def test_somebody_elses_database_is_left_alone(path: Path) -> None:
     with sqlite3.connect(path) as database:
         database.execute("CREATE TABLE guest (name)")
     database.close()
-    with pytest.raises(StoreError, match="is no node store"):
+    with pytest.raises(StoreError, match="is not a node store"):
         NodeStore(path)
     with sqlite3.connect(path) as database:
         assert database.execute("SELECT name FROM sqlite_master").fetchall() == [("guest",)]
@@ -465,7 +465,7 @@ def test_something_else_instead_of_a_file(path: Path, what: str) -> None:
     else:
         path.mkdir()
     error = refused(path)
-    assert "cannot be opened" in error.message and "Move away" in error.remedy
+    assert "cannot be opened" in error.message and "Move it away" in error.remedy
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write anywhere")

@@ -196,7 +196,7 @@ def test_a_port_with_more_addresses_than_can_be_entered_keeps_them_all() -> None
     assert [row.port for row in shown] == ["wan1"] and edit.crowded_ports(ports) == ["wan0"]
     told = edit.fetched(to_dict(GOOD), A, B, ["wan0", "wan1"], ports)
     assert list(told.found) == ["wan1"] and told.unmatched == (
-        "wan0 has more than 8 addresses on the other gateway: enter those that it is to keep.",)
+        "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(having(own("wan0", b=many[0])))
     (row,) = edit.rows(settings, A, ports[:1])
     assert row.mine == () and edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
@@ -238,7 +238,8 @@ def test_hostile_names_fill_nothing_and_are_cut_short() -> None:
     assert all(len(text) < 120 and text.isprintable() for text in told.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
     told = edit.fetched(to_dict(GOOD), A, B, ["wan0"], many)
-    assert told.found == {} and len(told.unmatched) == 21 and told.unmatched[-1] == "9,981 more are unmatched."
+    assert told.found == {} and len(told.unmatched) == 21
+    assert told.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
     told = edit.fetched(to_dict(GOOD), A, B, ["wan0"], twice)
     assert told.found == {} and "several times" in told.unmatched[0]
@@ -268,11 +269,11 @@ def test_reading_back_says_what_the_kernels_have() -> None:
 
     here = ("A", True, "has 203.0.113.2/29")
     assert told([port("wan0", "", "203.0.113.4/29")]) == [here, ("B", True, "has 203.0.113.4/29")]
-    assert told(None)[1] == ("B", False, "has not answered: what it has is not known")
-    assert told([])[1] == ("B", False, "has no such port now")
+    assert told(None)[1] == ("B", False, "did not answer")
+    assert told([])[1] == ("B", False, "has no such interface")
     assert told([port("wan0", "", "203.0.113.9/29")])[1] == (
         "B", False,
-        "has 203.0.113.9/29; 203.0.113.4/29 is missing; 203.0.113.9/29 is not of these settings")
+        "has 203.0.113.9/29; 203.0.113.4/29 is missing; 203.0.113.9/29 is not in these settings")
 
 
 # Both gateways
@@ -415,7 +416,7 @@ def test_an_address_of_a_gateway_that_is_away_is_not_taken(world: World, steps: 
     world.cut = True
     if steps == 2:
         assert not propose(world, "A", wan(world, b="203.0.113.3/29"))["delivered"]
-    with pytest.raises(ChecksFailed, match=r"B, which does not answer, may still have 203\.0\.113\.4"):
+    with pytest.raises(ChecksFailed, match=r"B is not reachable and may still have 203\.0\.113\.4"):
         propose(world, "A", wan(world, a="203.0.113.4/29", b="203.0.113.3/29"))
     assert both(world) == before
     world.cut = False
@@ -437,7 +438,7 @@ def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
 ])
 def test_names_that_no_gateway_of_ours_tells_are_not_passed_on(world: World, names: list[str]) -> None:
     world.b.heartbeat.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
-    with pytest.raises(PeerUnavailable, match=r"cannot be read|not the other gateway"):
+    with pytest.raises(PeerUnavailable, match=r"cannot be read|not come from the other gateway"):
         world.a.service.peer_ports()
 
 

@@ -120,7 +120,7 @@ def test_a_port_that_is_left_to_the_host_again_keeps_what_it_has(tmp_path: Path)
     machine.start()
     assert machine.own.restore({}) == "nothing to do"
     assert machine.addresses == ["203.0.113.3/29", "203.0.113.9/29"]
-    assert machine.events[-1] == ("own_addresses", ["wan0: left to this gateway's own network settings"])
+    assert machine.events[-1] == ("own_addresses", ["wan0: managed by this gateway's Network settings again"])
 
 
 def test_a_change_that_a_crash_interrupted_is_finished_at_the_start(tmp_path: Path) -> None:
@@ -149,7 +149,7 @@ def test_a_port_that_comes_later_gets_its_address_then(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.change("203.0.113.3/29")
     ports = [machine.hand.ports.pop()]
-    assert machine.own.restore(stated("203.0.113.3/29")).startswith("waits: There is no port wan0")
+    assert machine.own.restore(stated("203.0.113.3/29")).startswith("waits: This gateway has no interface wan0")
     machine.own.restore(stated("203.0.113.3/29"))
     assert [kind for kind, _evidence in machine.events] == ["own_addresses", "own_addresses_failed"], "told once"
     ports[0]["addresses"].clear()

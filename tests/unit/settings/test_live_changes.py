@@ -93,7 +93,7 @@ def test_whatever_message_is_lost_they_come_together(world: World, lost: int) ->
         world.gateways[name].service.on_peer_revision(heartbeat.revision_of_peer)
     world.a.service._revisions.deliver()
     assert both_have(world, NEW)
-    assert not world.a.service.status()["cluster"]["pending"]
+    assert not world.a.service.settings()["pending"]
 
 
 def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_switched(world: World) -> None:
@@ -140,7 +140,7 @@ def test_a_virtual_ip_does_not_move_to_a_port_without_a_carrier(world: World) ->
         gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "carrier": not dead})
     settings = world.a.service.settings()
     settings["settings"]["virtual_ips"][0] |= {"port": "lan1", "off_subnet": True}
-    with pytest.raises(ChecksFailed, match="The port lan1 of B has no carrier") as failed:
+    with pytest.raises(ChecksFailed, match="Interface lan1 of B has no carrier") as failed:
         world.a.service.propose(settings["settings"], settings["revision"])
     assert failed.value.findings[0].field == "virtual_ips.0.port"
     world.b.heartbeat.own_ports[-1]["carrier"] = True

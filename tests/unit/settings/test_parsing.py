@@ -57,23 +57,23 @@ UNCLEAR = {
                       "10.0.0.7;web;24", "10.0.0.7 web / 24", "10.0.0.7 subnet 24", "10.0.0.7 24bit", "10.0.0.7 [24]",
                       "ip;note;subnet\n10.0.0.7;x;24", "Präfix;ip\n24.0;10.0.0.7"],
     "without a name": ["ip;\n10.0.0.7;10.0.0.9"],
-    "is no netmask": ["10.0.0.7 0.0.0.255", "10.0.0.7 255.0.255.0", "10.0.0.7 255.255.255"],
+    "is not a netmask": ["10.0.0.7 0.0.0.255", "10.0.0.7 255.0.255.0", "10.0.0.7 255.255.255"],
     "right after the address": ["10.0.0.7 web /24", "10.0.0.7 web @back0", "10.0.0.7 ／24"],
-    "is the port": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c"],
+    "is the interface": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c"],
     "in a column named": ["ip;x\n10.0.0.7;255.0.0.0", "ip;x\n10.0.0.7;back0", "ip;subnet\n10.0.0.7;10.0.0.0/24"],
     "range": ["10.0.0.9-7", "10.0.0.7 - 12 printers", "2001:db8::9-12", "10.0.0.7-", "2001:db8::1-2001:db9::1"],
     "may belong": ["10.0.0.7 bis 9", "10.0.0.7 … 9", "10.0.0.7 .8 .9", "10.0.0.7 10.0.8", "10.0.0.7 @lan0 - 9",
                    "10.0.0.7 ffffff00", "2001:db8::7 - ff", "2001:db8:: 7/64", "10.0.0.7 255,255,255,0"],
     "after the comma": ["10.0.0.107,108", "10.0.0.7/24, 8, 9"],
-    "zeros in front": ["10.0.0.010"],
+    "leading zeros": ["10.0.0.010"],
     "broadcast": ["10.0.0.250-255/24"],
-    "Two ports": ["ip;port\n10.0.0.7@lan0;back0"],
+    "Two interfaces": ["ip;port\n10.0.0.7@lan0;back0"],
     "more cells": ["ip,note\n10.0.0.7,mail, old"],
     "not closed": ['ip,note\n10.0.0.7,"mail'],
     "needs one address": ["ip;note\n10.0.0.7;Alias 2\n;Alias 3"],
     "Begin the line": ["web;10.0.0.7"],
     "U+0000": ["10.0.0.7 web\0"],
-    "2000 at most": ["10.1.0.1\n10.2.0.1-10.2.7.208"],
+    "At most 2000": ["10.1.0.1\n10.2.0.1-10.2.7.208"],
     "longer than 2000": ["10.0.0.7" + " " * 2000],
 }
 
@@ -120,7 +120,7 @@ def test_fields_read_the_same_and_drop_nothing() -> None:
     assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
     assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
     assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
-    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "No port"), ("10.0.0.7/8", "alone"),
+    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "takes no interface"), ("10.0.0.7/8", "alone"),
                         ("10.0.0.7" + " " * 120 + "x", "longer than")):
         with pytest.raises(ValueError, match=cause):
             fields.reference(text)
