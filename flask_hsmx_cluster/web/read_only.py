@@ -71,8 +71,7 @@ def register(app: Flask) -> None:
 def _wrap_error_handling(app: Flask, **_extra: Any) -> None:
     """Wrap the app's error handling at request time, because an ``Api`` created after ``init_app`` wraps it, too."""
     if not isinstance(app.handle_user_exception, _FallbackHandler):
-        app.handle_user_exception = _FallbackHandler(
-            app.handle_user_exception)  # type: ignore[method-assign, assignment]
+        app.handle_user_exception = _FallbackHandler(app.handle_user_exception)  # type: ignore[method-assign, assignment]
 
 
 class _FallbackHandler:
