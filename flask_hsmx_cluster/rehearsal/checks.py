@@ -11,7 +11,7 @@ from ..sentence import Sentence, joined
 from ..settings.values import Json
 from .sheet import MAX_TEXT, Service
 
-_STATES: dict[str, Literal["good", "bad"]] = {
+_STATES: dict[str, Literal["good", "bad", "pending"]] = {
     "runs": "good", "good": "good", "done": "good", "up": "good", "failed": "bad", "bad": "bad",
 }  # fmt: skip
 

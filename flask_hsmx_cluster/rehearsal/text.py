@@ -66,7 +66,7 @@ def outage(found: Json) -> Line:
     if not found["ended"]:
         return Line("bad", _("More than %(time)s", time=milliseconds(found["ms"])), how)
     time = milliseconds(found["ms"])
-    return Line("ok", time if found["method"] == "ping" else _("Up to %(time)s", time=time), how)
+    return Line("info", time if found["method"] == "ping" else _("Up to %(time)s", time=time), how)
 
 
 def _missing(sheet: Json, text: str) -> Line:

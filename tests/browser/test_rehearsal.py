@@ -48,4 +48,5 @@ def test_the_page_follows_the_rehearsal_through_the_virtual_ip(browser: Any, clu
         ends_on = active if javascript else lab.other(active)
         for fact in ("passed", "Who admin", f"Active at the end {ends_on.node_name}", "Data Equal", lab.virtual_ip):
             assert fact in shown
+        assert page.is_visible("button:text('Print')") is javascript
         assert not javascript or not flaws(page)

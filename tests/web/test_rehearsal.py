@@ -101,13 +101,14 @@ def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
     assert "No weekly rehearsal is allowed." in shown and "does not have this change yet" in shown
 
 
-@pytest.mark.parametrize("path", ["begin", "stop", "dismiss", "window", "window/off"])
-def test_changes_need_the_permission_and_a_token(pair, app_of, path):
+def test_changes_need_the_permission_and_a_token(pair, app_of):
     viewer = app_of("A", permission=lambda action: action == "view").test_client()
     form = {"day": "monday", "time": "03:30", "zone": "UTC"}
     assert "<button" not in viewer.get(PAGE).text
-    assert viewer.post(f"{PAGE}/{path}", data=form).status_code == 403
-    assert app_of("A", WTF_CSRF_ENABLED=True).test_client().post(f"{PAGE}/{path}", data=form).status_code in (409, 422)
+    tokenless = app_of("A", WTF_CSRF_ENABLED=True).test_client()
+    for path in ("begin", "stop", "dismiss", "window", "window/off"):
+        assert viewer.post(f"{PAGE}/{path}", data=form).status_code == 403
+        assert "press the button again" in tokenless.post(f"{PAGE}/{path}", data=form).text
     assert not [kind for kind in pair.world.a.event_kinds() if "rehearsal" in kind]
 
 

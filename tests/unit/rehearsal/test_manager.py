@@ -41,7 +41,7 @@ def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage)
     assert begun["moves"] == [] and stage.service("B").rehearsal_sheet(begun["id"])["result"] == "running"
 
 
-@pytest.mark.parametrize("name", "AB")
+@pytest.mark.parametrize("name", ["B", pytest.param("A", marks=pytest.mark.thorough)])
 @pytest.mark.parametrize(("status", "words"), [
     ({"readiness": {"ready": False, "reasons": ["B is ill."]}}, "would not work now. B is ill."),
     ({"renewal": {"kind": "firmware"}}, "an upgrade is under way"),
