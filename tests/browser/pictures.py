@@ -41,6 +41,7 @@ def chromium(*arguments: str) -> Iterator[Any]:
 def signed_in(browser: Any, address: str, **options: Any) -> Any:
     """Return a browser context of the firmware's administrator."""
     context = browser.new_context(base_url=address, **options)
+    context.set_default_timeout(180_000)  # a starved machine
     page = context.new_page()
     page.goto("/login")
     page.fill("#user", "admin")

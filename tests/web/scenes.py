@@ -42,6 +42,9 @@ def forming(agent: FakeAgent) -> None:
     agent.form(paired=False)
     agent.data = data_status(synchronous=False, follower=None)
     agent.since_s, agent.why = 62.0, "it created the cluster"
+    created, now = (_ago(seconds) for seconds in (62.0, 0))
+    lane = {"node_id": OWN_ID, "name": "gateway-a", "periods": [{"since": created, "until": now, "state": "active"}]}
+    _tell_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
 
 
 def healthy(agent: FakeAgent) -> None:
@@ -85,7 +88,7 @@ def quarantine(agent: FakeAgent) -> None:
 def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
     """Let the headline and the history tell of the same failover."""
     agent.since_s, agent.why = since_s, why
-    since, moved, until = ((datetime.now(UTC) - timedelta(seconds=ago_s)).isoformat() for ago_s in (86_400, since_s, 0))
+    since, moved, until = (_ago(seconds) for seconds in (86_400, since_s, 0))
     other = agent.peer["role"] if agent.peer else "unknown"
     lanes = [{"node_id": node, "name": name, "periods": [
         {"since": since, "until": moved, "state": "passive" if role == "active" else "active"},
@@ -93,8 +96,15 @@ def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
     ]} for node, name, role in ((OWN_ID, "gateway-a", agent.role), (PEER_ID, "gateway-b", other))]  # fmt: skip
     incident = FAILOVER | {"at": moved, "text": f"Became active in term 3: {why}",
                            "node": "gateway-a" if agent.role == "active" else "gateway-b"}  # fmt: skip
-    told = {"since": since, "until": until, "lanes": lanes, "marks": [{**incident, "more": 0}],
-            "last_failover": incident, "incidents": [incident]}  # fmt: skip
+    _tell_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
+
+
+def _ago(seconds: float) -> str:
+    return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
+
+
+def _tell_history(agent: FakeAgent, **told: object) -> None:
+    told |= {"since": _ago(86_400), "until": _ago(0)}
     agent.verb_history = lambda **asked: FakeAgent.verb_history(agent, **asked) | told  # type: ignore[method-assign]
 
 
