@@ -44,7 +44,7 @@ def test_a_hold_asks_seldom_but_around_the_end_of_a_lease(seed: int) -> None:
     world.run(world.timing.lease_s + 1.3)
     assert active(world) == ["b"]
     assert most_in_a_second([at for at in machine.asked if killed + 1 < at < killed + 3]) <= 3
-    assert most_in_a_second(machine.asked) <= 22, "what docs/deciding.md says"
+    assert most_in_a_second(machine.asked) <= 22, "what docs/how-it-works.md says"
 
 
 def test_a_gateway_that_is_patient_after_a_stall_asks_seldom(world: World) -> None:

@@ -46,7 +46,7 @@ def test_a_late_end_is_seen_at_once_with_few_probes(lease_s: int, restart_s: int
     world.run(agent_ends(world, restart_s, share) + 1)
     assert world.serving() == ["b"] and world.both == 0, world.log
     assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
-    assert most_in_a_second(world.machines["b"].asked) <= 22, "what docs/deciding.md says"
+    assert most_in_a_second(world.machines["b"].asked) <= 22, "what docs/how-it-works.md says"
 
 
 @pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import socket
 import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import ip_interface
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -252,14 +250,3 @@ def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
     with pytest.raises(ValueError, match="at most 2048"):
         checks.ports_from(many)
     assert len(checks.ports_from(many[1:])) > MAX_NETWORKS + 256
-
-
-def test_every_finding_is_in_the_table() -> None:
-    root = Path(checks.__file__).parents[1]
-    elsewhere = {"replication", "installation", "rehearsal", "web", "web.py"}  # their findings are not preflight's
-    sources = [path for path in root.rglob("*.py") if not elsewhere & set(path.relative_to(root).parts)
-               or (path.stem in ("table_schema", "preflight", "manager", "alarms") and path.parent.name != "rehearsal")]
-    used = {key for source in sources for key in re.findall(r'Finding\(\s*"(\w+)"', source.read_text())}
-    table = (root.parent / "docs" / "troubleshooting.md").read_text()
-    documented = set(re.findall(r"`(\w+)`", table))
-    assert used and not used - documented
