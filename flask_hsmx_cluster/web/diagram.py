@@ -19,10 +19,6 @@ SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 def diagram(status: dict[str, Any]) -> dict[str, Any]:
     """Return gateways, links, addresses and the guests' network for the template ``parts/diagram.html``."""
     here, peer, paths = status["node"], status["peer"], status["paths"]
-    network = [path for path in paths if path["kind"] in ("service", "ethernet")]
-    across = _together(network) if network else _seen(status["virtual_ips"])
-    # A silent peer says nothing about the network: use the state of the virtual IPs instead.
-    silent = across == "down" and peer is not None and peer["role"] == "unknown"
     # By name, so that both gateways draw the same picture.
     swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (here["name"].casefold(), here["id"])
     own_side, other_side = ("right", "left") if swapped else ("left", "right")
@@ -33,12 +29,7 @@ def diagram(status: dict[str, Any]) -> dict[str, Any]:
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
         "cables": [{"name": words.link_name(kind), "state": _together(of_kind)} for kind in ("sync", "backup")
                    if (of_kind := [path for path in paths if path["kind"] == kind])],
-        "network": {
-            "state": _seen(status["virtual_ips"]) if silent else across,
-            "peer_state": "down" if peer is not None and peer["role"] == "unknown" and not _held_by_peer(status)
-            else across,
-            "ports": ", ".join(sorted({vip["port"] for vip in status["virtual_ips"]})),
-        },
+        "network": _network(status),
         "signs": SIGNS,
     }
 
@@ -47,6 +38,28 @@ def describe(status: dict[str, Any]) -> str:
     """Return the diagram's text alternative."""
     links = [f"{cable['name']}: {words.path_state(cable['state'])}." for cable in diagram(status)["cables"]]
     return " ".join([*words.details(status), *links]) or words.headline(status)
+
+
+def _network(status: dict[str, Any]) -> dict[str, str]:
+    """Return the state of the guests' network, and of each gateway's cable to it."""
+    peer, virtual_ips = status["peer"], status["virtual_ips"]
+    crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]
+    state = _together(crossing) if crossing else _seen(virtual_ips)
+    own_cut = _is_unplugged(status["node"])
+    peer_cut = peer is not None and (_is_unplugged(peer) or (peer["role"] == "unknown" and not _held_by_peer(status)))
+    # If one end is cut, missing heartbeats say nothing about the network itself.
+    if own_cut:
+        state = "up" if peer is not None and peer["role"] == "active" and not peer_cut else "unknown"
+    elif peer is not None and (peer_cut or peer["role"] == "unknown"):
+        state = _seen(virtual_ips)
+    return {
+        "state": state, "own_state": "down" if own_cut else state, "peer_state": "down" if peer_cut else state,
+        "ports": ", ".join(sorted({vip["port"] for vip in virtual_ips})),
+    }
+
+
+def _is_unplugged(gateway: dict[str, Any]) -> bool:
+    return any(fault.get("key", "").startswith("no_carrier") for fault in gateway["health"])
 
 
 def _held(status: dict[str, Any]) -> list[str]:

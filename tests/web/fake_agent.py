@@ -55,6 +55,7 @@ class FakeAgent(RehearsalVerbs):
         self.role = "standalone"
         self.phase, self.taken_over_by = "leading", ""
         self.since_s, self.why = 93784.2, "an operator requested a failover"
+        self.health: list[Json] = []
         self.readiness: Json | None = None
         self.peer: Json | None = None
         self.maintenance_s: int | None = None
@@ -106,7 +107,7 @@ class FakeAgent(RehearsalVerbs):
             "node": {"id": OWN_ID, "name": "gateway-a", "role": self.role, "since_s": self.since_s,
                      "why": self.why if held else "", "term": 3,
                      "phase": self.phase, "phase_text": "This gateway holds the virtual IPs and serves guests.",
-                     "maintenance_left_s": self.maintenance_s, "health": [],
+                     "maintenance_left_s": self.maintenance_s, "health": self.health,
                      "firmware": "5.2.03", "version": "0.1.0", "protocol": 1},
             "peer": self.peer,
             "cluster": {"id": "c" * 32, "revision": self.revision, "pending": not self.delivered,

@@ -70,6 +70,7 @@ def failed_over(agent: FakeAgent) -> None:
     fault = "no cable or carrier on lan0"
     agent.role, agent.phase, agent.peer = "passive", "following", {**peer_status(), "role": "active"}
     agent.data, agent.files = following_status(), files(files_tree("synchronised"))
+    agent.health = [{"key": "no_carrier_0", "text": fault}]
     agent.readiness = {"ready": False, "reasons": [f"This gateway is not healthy: {fault}."]}
     agent.alarms = [alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.",
                           "Check its cable and switch port.", 12.0)]

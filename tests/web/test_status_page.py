@@ -101,6 +101,12 @@ def test_the_gateways_keep_their_places_and_the_address_moves(formed: FakeAgent)
     assert diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
 
 
+def test_a_pulled_cable_is_drawn_at_its_gateway(agent: FakeAgent) -> None:
+    SCENES["failed-over"](agent)
+    drawn = diagram(agent.verb_status())["network"]
+    assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
+
+
 def test_alarms_come_by_severity_with_remedy_and_link(client: Any, formed: FakeAgent) -> None:
     formed.alarms = [alarm("peer_certificate", "warning", "It expires.", "Renew it."),
                      alarm("pppoe_fibre", "critical", "It is down.", "Call the provider.")]
