@@ -1,6 +1,6 @@
 """PPPoE on a running pair and a real access concentrator: dialled where the role is, and never on both.
 
-Where the kernel has no PPP the lab's stand-in for pppd dials (docs/pppoe.md).
+Where the kernel has no PPP the lab's stand-in for pppd dials (tests/README.md).
 """
 
 from __future__ import annotations
