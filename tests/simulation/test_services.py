@@ -167,7 +167,7 @@ def test_a_check_of_the_hosts_moves_the_role_and_its_name_is_said() -> None:
     world._tell(world.machines["a"], events.HealthReport(card, True))
     world.run(0.5)
     assert active(world) == ["b"]
-    assert any("the check card fails" in line for line in world.log)
+    assert any("failed check card" in line for line in world.log)
 
 
 def test_a_check_that_fails_on_both_gateways_moves_nothing() -> None:
