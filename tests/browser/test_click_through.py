@@ -103,8 +103,8 @@ def form(a: Any, b: Any) -> None:
     a.fill("#heartbeat_ms", "100")
     for address, words in (
         ("10.0.0.0/24", "is the address of its network"),
-        ("10.0.0.1/24", "Choose a free address"),
-        ("192.168.7.9/24", "in none of Gateway A's own networks on lan0"),
+        ("10.0.0.1/24", "Choose an unused address"),
+        ("192.168.7.9/24", "allow an address outside"),
     ):
         a.fill("#vip0-address", address)
         a.click("button:text('Create the cluster')")
@@ -133,6 +133,12 @@ def form(a: Any, b: Any) -> None:
 def save(page: Any) -> None:
     page.wait_for_selector("[data-preview] dl")
     page.click("button:text-is('Save')")
+    page.wait_for_selector("text=Keep the new settings?")
+
+
+def keep(page: Any) -> None:
+    page.click("button:text('Keep the settings')")
+    page.get_by_text("is confirmed and stays in force").wait_for()
 
 
 def change(a: Any, b: Any) -> None:
@@ -148,7 +154,7 @@ def change(a: Any, b: Any) -> None:
     theirs = ["10.99.0.2/24", "10.98.0.2/24", "10.0.0.2/24"]
     assert [a.input_value(f"#{kind}-other-address") for kind in ENDS] == theirs
     save(a)
-    a.get_by_text("on both gateways").first.wait_for()
+    keep(a)
     b.reload()
     assert b.input_value("#ping_pongs") == "7"
     assert [b.input_value(f"#{kind}-mine-address") for kind in ENDS] == theirs
@@ -163,7 +169,7 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     a.keyboard.press("Enter")
     a.get_by_text("Filled in: lan0. Nothing is saved yet.").wait_for()
     assert a.input_value("#interfaces-0-other").split() == own
-    for typed, words in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "in different networks")):
+    for typed, words in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
         a.fill("#interfaces-0-other", "\n".join([*own, typed]))
         a.click("button:text-is('Save')")
         a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{words}')")
@@ -171,6 +177,7 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     a.fill("#interfaces-0-other", "\n".join([*own, "10.0.0.22/24"]))
     save(a)
     a.get_by_text("lan0: Gateway B has 10.0.0.2/24, 10.0.0.22/24, fd00:0:0:1::2/64.").wait_for()
+    keep(a)
     assert demo.machines.lab.b.holds("10.0.0.22"), "read back from its kernel"
     b.goto(demo.b + "/network/settings")
     assert b.is_disabled("#addresses-lan0") and "10.0.0.22/24" in b.input_value("#addresses-lan0")
