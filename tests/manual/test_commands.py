@@ -19,16 +19,19 @@ from .pages import DOCS, PAGES, blocks, first_cells, prose, spans
 
 #: Commands that only talk to the agent. Any other command may change this machine, or never end, and is only parsed.
 SAFE = re.compile(
-    r"(create|events|failover|files|firewall|join|leave|maintenance|network|notify|pairing-code|pppoe|preflight|promise"
-    r"|renewal|replace|services|settings|status|take-over|verify"
+    r"(create|events|failover|files|firewall|graphs|history|incident|join|leave|maintenance|network|notify|pairing-code"
+    r"|pppoe|preflight|promise|renewal|replace|services|settings|status|support|take-over|verify"
     r"|database (aside|discard|quarantine|reapply|restore|status))( |$)"
 )
+#: The fake agent has no revisions, so these are only parsed, too.
+NOT_FAKED = re.compile(r"settings .*(confirm|dry-run|restore|revert|revisions)")
 #: Values for the manual's placeholders, and for the variables of the installation.
 VALUES = {
     "$VIRTUAL_IP": "10.0.0.100/24", "$LAN_PORT": "lan0", "$SYNC_PORT": "sync0", "$SYNC": "192.168.254.1",
     "$PEER": "192.168.254.2", "ADDRESS/PREFIX": "10.20.0.1/16", "NETWORK/PREFIX": "10.30.0.0/16",
     "ADDRESS": "10.0.0.7", "ROUTER": "10.0.0.254", "INTERFACE": "lan0", "GATEWAY": "gateway-a", "NAME": "night",
     "CODE": CODE, "ID": "1", "N": "60", "KEY=VALUE": "lease_s=3", "TEXT": "printers", "FILE": "file",
+    "DAY": "sunday", "HH:MM": "04:00", "ZONE": "UTC",
     "advertise ADDRESS KIND": "advertise 10.0.0.7 none", "begin KIND": "begin firmware", "add KIND": "add syslog",
 }  # fmt: skip
 PLACEHOLDER = re.compile(rf"(?<![\w$])({'|'.join(map(re.escape, sorted(VALUES, key=len, reverse=True)))})(?!\w)")
@@ -86,7 +89,7 @@ def test_an_example_succeeds(app: Flask, agent: FakeAgent, lines: list[str]) -> 
         command = parse(app, line)
         if command in ("create", "join"):
             agent.settings = None
-        if SAFE.match(command):
+        if SAFE.match(command) and not NOT_FAKED.match(line):
             typed = INPUT.get(command, "a-password")
             result = app.test_cli_runner().invoke(args=["cluster", *arguments(line)], input=f"{typed}\n")
             assert result.exit_code == 0, (line, result.output)
@@ -100,7 +103,7 @@ def test_a_mentioned_command_is_understood(app: Flask, formed: FakeAgent, line: 
         command = parse(app, line)
     except click.MissingParameter:
         return
-    if SAFE.match(command):
+    if SAFE.match(command) and not NOT_FAKED.match(line):
         result = app.test_cli_runner().invoke(args=["cluster", *arguments(line)])
         assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
         assert result.exit_code in (0, 1), result.output
