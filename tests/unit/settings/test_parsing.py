@@ -120,8 +120,8 @@ def test_fields_read_the_same_and_drop_nothing() -> None:
     assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
     assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
     assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
-    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "takes no interface"), ("10.0.0.7/8", "alone"),
-                        ("10.0.0.7" + " " * 120 + "x", "longer than")):
+    for text, cause in (("10.0.0.7-8", "range"), ("10.0.0.7@lan0", "takes no interface"),
+                        ("10.0.0.7/8", "without a prefix length"), ("10.0.0.7" + " " * 120 + "x", "longer than")):
         with pytest.raises(ValueError, match=cause):
             fields.reference(text)
 
