@@ -7,7 +7,7 @@ firewall, backups and their settings, and each WAN interface's own addresses. Th
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
 from ..sentence import Sentence
@@ -34,7 +34,7 @@ class Shared:
     mirrored: tuple[tuple[str, str], ...] = ()
     bulk: bool = False
     why: str = ""
-    label: tuple[str, ...] = ()
+    label: tuple[str, ...] = field(default=(), repr=False)  # the repr stays that of version 0.1
 
 
 @dataclass(frozen=True)
