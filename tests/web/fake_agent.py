@@ -178,7 +178,7 @@ class FakeAgent(RehearsalVerbs):
             {"id": number, "at": f"2030-05-06T07:08:{number % 60:02}+00:00", "kind": kinds[number % 3],
              "severity": ("info", "warning", "critical")[number % 3], "text": f"Event {number}",
              "evidence": ["5 of 5 probes unanswered on sync", "10.0.0.100 silent on lan0 for 52 ms"],
-             "node": "gateway-a"}
+             "node": "gateway-a", "user": ""}
             for number in range(newest, max(0, newest - limit), -1)]}
 
     def verb_history(self, span: str = "day", limit: int = 50, before: int | None = None) -> Json:
