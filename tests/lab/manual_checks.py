@@ -137,6 +137,6 @@ def with_the_other_reading(pair: Pair) -> None:
     for gateway in (passive, active):
         pair.restart(gateway, HSMX_CLUSTER_LOCAL_INTERFACES="lan")
     wait_until(lambda: active.role() == "active")
-    code = pair.code(pair.open(active).press("Show a new pairing code"))
+    code = pair.code(pair.open(active).press("Show a pairing code"))
     assert "This gateway has joined" in pair.join(passive, code).text
     assert pair.both() == (active, passive)

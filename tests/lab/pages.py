@@ -111,8 +111,9 @@ class Page(Element):
         :param typed: by field name with ``_`` for ``-``; a tick is True or False.
         """
         found = [
-            (form, each) for form in self.all("form") for each in form.all("button")
+            (form, each) for form in self.all("form") for each in self.all("button")
             if button == (each["aria-label"] or each.text) and _form in (each["formaction"] or form["action"])
+            and (each["form"] == form["id"] if each["form"] else form in each.above())
         ]  # fmt: skip
         assert found, f"no button {button!r} on {self.url}: {self.text}"
         form, pressed = found[0]

@@ -126,7 +126,7 @@ def test_873_tcp_before_v5_2_03(pair: Pair) -> None:
 def test_5432_tcp(pair: Pair) -> None:
     """5432/tcp"""
     check.let_in(pair, "tcp", 5432, ("sync", "backup"))
-    check.missed(pair, "sync0", "tcp dport 5432", "TCP port 5432 (the database)")
+    check.missed(pair, "sync0", "tcp dport 5432", "TCP port 5432 (database)")
 
 
 def test_5555_udp(pair: Pair) -> None:
@@ -264,7 +264,7 @@ def test_synchronisation_ip_how_the_two_gateways_can_communicate(pair: Pair) -> 
         assert page.value("sync-mine-address") == gateway.address("sync0")
         assert page.value("sync-other-address") == other.address("sync0")
         ends = f"{address(gateway, 'sync0')} ↔ {address(other, 'sync0')}"
-        wait_until(lambda: ["sync " + ends, "✓ works"] in [row[:2] for row in pair.open(gateway).rows()])  # noqa: B023
+        wait_until(lambda: [f"Sync link {ends}", "✓ up"] in [row[:2] for row in pair.open(gateway).rows()])  # noqa: B023
 
 
 def test_typically_a_dedicated_network_port_is_used(pair: Pair) -> None:
