@@ -52,7 +52,7 @@ Addresses = Mapping[str, tuple[Interface, ...]]
 #: Takes port, address and a time in s; returns the MACs that answer.
 Probe = Callable[[str, str, float], list[str]]
 #: Takes kind, severity, text and evidence of an event.
-Record = Callable[[str, str, str, list[str]], None]
+Record = Callable[[str, str, str, Sequence[str]], None]
 
 
 class KernelAddressSetter:
