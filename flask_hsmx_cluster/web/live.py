@@ -9,9 +9,9 @@ from markupsafe import Markup, escape
 
 from ..text import status as words
 
-#: Measurements change all the time and are no news. A page ticks them itself, or fetches them once a minute.
+#: Measurements change all the time and are no news. A page ticks them itself, or fetches them now and then.
 _MEASURED = ("_s", "_ms", "_us", "_bytes", "_at", "_lsn", "_percent")
-_COUNTED = {"jobs", "counters", "entries", "last"}
+_COUNTED = {"jobs", "counters", "entries", "last", "number"}
 
 
 def version(status: dict[str, Any]) -> str:

@@ -21,6 +21,7 @@ from ..web.fake_agent import FakeAgent
 from ..web.scenes import SCENES, pages
 from .conftest import serving
 
+ZONE = "Europe/Brussels"
 VIEWS: dict[str, dict[str, Any]] = {
     "light": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "light"},
     "dark": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "dark"},
@@ -63,8 +64,10 @@ def every_page(
             "HSMX_CLUSTER_DATABASE_URL": "postgresql:///firmware",  # never opened: it makes the pages about data appear
         })  # fmt: skip
         with serving(app) as address:
-            tabs = {view: signed_in(browser, address, timezone_id="Europe/Brussels", bypass_csp=True,
+            tabs = {view: signed_in(browser, address, timezone_id=ZONE, bypass_csp=True,
                                     **VIEWS[view]).new_page() for view in views}  # fmt: skip
+            for page in tabs.values():
+                page.context.add_cookies([{"name": "hsmx_zone", "value": ZONE, "url": f"{address}/network/cluster/"}])
             wanted = {name: path for name, path in pages(app).items() if not names or name in names}
             for state in states:
                 SCENES[state](agent := FakeAgent())

@@ -165,6 +165,12 @@ class FakeAgent(RehearsalVerbs):
                 "changed_at": "2030-05-06T07:08:09+00:00" if self.revision else "", "pending": False,
                 "conflict": self.conflict}
 
+    def verb_revisions(self, limit: int = 20, before: int | None = None) -> Json:
+        return {"more": False, "revisions": [{
+            "revision": self.revision, "author": "gateway-a", "user": "admin", "automatic": False, "in_force": True,
+            "changed_at": "2030-05-06T07:08:09+00:00", "same_as_in_force": True, "obstacle": "", "compared_with": None,
+            "differences": [], "more_differences": 0}]}
+
     def verb_ports(self) -> Json:
         return {"ports": self.ports}
 

@@ -7,9 +7,9 @@
   if (!root) return;
 
   // A poll costs about 1.1 kB of headers, and an idle page may use 1 MB an hour. After news it looks again sooner.
-  const IDLE_MS = 4500;
+  const IDLE_MS = 5000;
   const BUSY_MS = 1000;
-  const FIGURES_MS = 60000;
+  const FIGURES_MS = 120000;
   // What was pressed is answered by the next page: reloading this one would lose what that says.
   const ANSWERED_WITHIN_MS = 60000;
   // The agent gives up on a failover sooner than this.
@@ -130,7 +130,7 @@
     }
   }
 
-  // The server writes times in the zone of the cookie. Only the very first page has to be corrected here.
+  // The server writes times in the zone of the cookie. Only the very first page has to be corrected.
   const DATE = {year: "numeric", month: "short", day: "numeric"};
   const TIME = {hour: "2-digit", minute: "2-digit", hourCycle: "h23"};
   const STYLES = {
@@ -139,17 +139,25 @@
     clock: {...TIME, second: "2-digit", fractionalSecondDigits: 3},
   };
 
+  // Returns whether a time was in another zone.
   function localise(place) {
+    let corrected = false;
     for (const node of place.querySelectorAll("time[data-style]")) {
       const when = new Date(node.dateTime);
       const offset = (Date.parse(`${node.dateTime.slice(0, -6)}Z`) - when) / 60000;
       if (Number.isNaN(offset) || offset === -when.getTimezoneOffset()) continue;
       node.textContent = when.toLocaleString(root.lang === "en" ? "en-GB" : root.lang, STYLES[node.dataset.style]);
+      corrected = true;
     }
+    return corrected;
   }
 
-  document.cookie = `hsmx_zone=${Intl.DateTimeFormat().resolvedOptions().timeZone}; path=${root.dataset.indexUrl}; max-age=31536000; samesite=lax`;
-  localise(root);
+  const zone = `hsmx_zone=${Intl.DateTimeFormat().resolvedOptions().timeZone}`;
+  const hasZone = () => document.cookie.split("; ").includes(zone);
+  const hadZone = hasZone();
+  document.cookie = `${zone}; path=${root.dataset.indexUrl}; max-age=31536000; samesite=lax`;
+  // Only the server can redraw a time axis. A page that answers a form, or has a message, is not fetched again.
+  if (localise(root) && !hadZone && hasZone() && "repeatable" in root.dataset) location.reload();
   tick();
   setInterval(() => document.hidden || tick(), 500);
 
