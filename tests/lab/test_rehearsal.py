@@ -58,7 +58,8 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
         print(f"sheet (agent: {move['took_ms']} ms):",
               *(f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
                 for one in move["outages"]))  # fmt: skip
-    assert (sheet["result"], sheet["active"]) == ("passed", active.node_name), sheet
+    assert sheet["result"] == "passed", f"{sheet['failed_step']}: {sheet['cause']}"
+    assert sheet["active"] == sheet["first"]
     assert active.role() == "active" and len(sheet["moves"]) == 2
     return sheet
 
