@@ -72,5 +72,5 @@ def test_the_command_line(app: Flask, formed: FakeAgent) -> None:
     text = run(args=["cluster", "promise"]).output
     assert "heartbeats every 100 ms and a lease of 2 s" in text
     assert "! Every connection between the gateways fails, and both reach guests" in text
-    assert "nobody answers: 0.20 s; two have the address: never" in text
+    assert "longest outage: 0.20 s; longest split-brain: never" in text
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)
