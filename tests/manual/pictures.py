@@ -6,11 +6,12 @@ from tests.browser.pictures import every_page
 
 from .pages import DOCS
 
-#: For each page: its state, and the height of the picture in pixels.
-PICTURES = {"status": ("healthy", 1000), "incident": ("failed-over", 860)}
+#: The file for each state and view of the status page.
+PICTURES = {"healthy.status.light": "status.png", "dead.status.dark": "gateway-dead.png"}
 
 if __name__ == "__main__":
-    for name, (state, height) in PICTURES.items():
-        for _title, page in every_page([state], ["light"], [name]):
-            page.set_viewport_size({"width": 1280, "height": height})
-            page.screenshot(path=DOCS / f"{name}.png", animations="disabled")
+    for title, page in every_page(["healthy", "dead"], ["light", "dark"], ["status"]):
+        if title in PICTURES:
+            page.set_viewport_size({"width": 1280, "height": 776})
+            page.reload()  # now with the cookie that names the time zone
+            page.screenshot(path=DOCS / PICTURES[title], animations="disabled")

@@ -23,7 +23,9 @@ HOOK_VARIABLES = {f"HSMX_CLUSTER_{name}" for name in ("STEP", "ROLE", "REASON", 
 def keys_of(*classes: str) -> set[str]:
     """Return the first arguments of all calls, with ``*`` for the variable part of an f-string."""
     keys = set()
-    for node in (node for path in PACKAGE.rglob("*.py") for node in ast.walk(ast.parse(path.read_text()))):
+    texts = (path.read_text() for path in PACKAGE.rglob("*.py"))
+    sources = (text for text in texts if any(f"{name}(" in text for name in classes))
+    for node in (node for text in sources for node in ast.walk(ast.parse(text))):
         if isinstance(node, ast.Call) and getattr(node.func, "id", "") in classes and node.args:
             parts = node.args[0].values if isinstance(node.args[0], ast.JoinedStr) else node.args[:1]
             key = "".join(str(part.value) if isinstance(part, ast.Constant) else "*" for part in parts)
