@@ -6,12 +6,13 @@ from tests.browser.pictures import every_page
 
 from .pages import DOCS
 
-#: The file for each state and view of the status page.
-PICTURES = {"healthy.status.light": "status.png", "dead.status.dark": "gateway-dead.png"}
+#: The file and its height in pixels, by state and view of the status page.
+PICTURES = {"healthy.status.light": ("status.png", 776), "dead.status.dark": ("gateway-dead.png", 640)}
 
 if __name__ == "__main__":
     for title, page in every_page(["healthy", "dead"], ["light", "dark"], ["status"]):
         if title in PICTURES:
-            page.set_viewport_size({"width": 1280, "height": 776})
+            file, height = PICTURES[title]
+            page.set_viewport_size({"width": 1280, "height": height})
             page.reload()  # now with the cookie that names the time zone
-            page.screenshot(path=DOCS / PICTURES[title], animations="disabled")
+            page.screenshot(path=DOCS / file, animations="disabled")
