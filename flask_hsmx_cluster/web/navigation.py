@@ -60,7 +60,7 @@ def _sections(status: dict[str, Any]) -> dict[str, dict[str, str]]:
     """Return the address of each page by its title, by section."""
     database = is_postgresql(state().database_url()) or status.get("data")
     files = state().config.files.trees or status.get("files")
-    sections = {
+    sections: dict[str, list[tuple[str, str, object]]] = {
         _("Status"): [(_("Status"), "index", True)],
         _("Settings"): [
             (_("IP aliases and networks"), "networks", True), (_("PPPoE connections"), "pppoe", True),
