@@ -1,7 +1,7 @@
 // Refreshes the strip of the status page, and offers printing. The pages work without this script.
 (() => {
   "use strict";
-  const PERIOD_MS = 60000;
+  const PERIOD_MS = 300000;  // the strip moves in steps of 5 minutes
   // The other gateway's events arrive a moment after a change.
   const SETTLED_MS = 12000;
 
