@@ -34,6 +34,8 @@ THREADS = 4
 THREADS_APART = 3
 #: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
 PERIOD_UNKNOWN_S = 5.0
+#: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
+TOGETHER_S = 5.0
 HEARTBEAT = "heartbeat"
 
 
@@ -181,7 +183,14 @@ class Jobs:
         finally:
             state.took_s = boot_time_s() - state.last_run
             with self._lock:
-                self._arm(state, 0.0 if state.again else pause_s)
+                self._arm(state, 0.0 if state.again else _aligned(pause_s, boot_time_s()))
+
+
+def _aligned(pause_s: float, now: float) -> float:
+    """Return the pause that ends on the common tick nearest to its own end, s."""
+    if pause_s < TOGETHER_S or pause_s % TOGETHER_S:
+        return pause_s
+    return round((now + pause_s) / TOGETHER_S) * TOGETHER_S - now
 
 
 def _seconds(state: JobState) -> float:

@@ -183,7 +183,7 @@ class PortFacts(Protocol):
     mute: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)  # never changed, but a frozen one is slow to build
 class Heartbeat:
     """The authenticated content of one heartbeat.
 
