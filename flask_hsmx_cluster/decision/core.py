@@ -530,7 +530,7 @@ class Core:
     def silence_words(self) -> str:
         if self.peer_at is None:
             return Sentence("no heartbeat had ever arrived")
-        return Sentence("no heartbeat on any path for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
+        return Sentence("no heartbeat on any link for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
 
     def send(self, kind: MessageType) -> None:
         self.do(Send(kind))

@@ -112,8 +112,8 @@ def milliseconds(ms: float) -> str:
 def metrics() -> dict[str, tuple[str, str]]:
     """Return title and explanation of each metric."""
     return {
-        "rtt_ms": (_("Round trip"), _("Of the heartbeats on the slowest path that works.")),
-        "loss_percent": (_("Heartbeat loss"), _("On the worst path. A path that is down loses all heartbeats.")),
+        "rtt_ms": (_("Round trip"), _("Of the heartbeats on the slowest link that works.")),
+        "loss_percent": (_("Heartbeat loss"), _("On the worst link. A link that is down loses all heartbeats.")),
         "lag_bytes": (_("Replication lag"), _("Changes that the passive gateway has not confirmed yet.")),
         "kept_bytes": (_("WAL kept"), _("Database log that the active gateway keeps for the passive one.")),
     }

@@ -73,17 +73,19 @@ class ConntrackConfig:
             if not _PATH.fullmatch(path):
                 raise ToolFailed(
                     Sentence("conntrackd cannot work with the path %(path)s.", path=f"{path!r:.80}"),
-                    "Use letters, digits, dots, hyphens and underscores in HSMX_CLUSTER_STATE_DIR.",
+                    Sentence("Use letters, digits, dots, hyphens and underscores in HSMX_CLUSTER_STATE_DIR."),
                 )
         if len(directory) > _SOCKET_PATH_MAX - len("/control"):
             raise ToolFailed(Sentence("The path %(directory)s is too long for conntrackd.", directory=directory),
-                             "Shorten HSMX_CLUSTER_STATE_DIR.")
+                             Sentence("Shorten HSMX_CLUSTER_STATE_DIR."))
         links = tuple(
             ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
             for link in setup["links"]
         )
         if not links or any(type(link.own) is not type(link.peer) for link in links):
-            raise ToolFailed("conntrackd needs a link to the other gateway, with both addresses of one family.")
+            raise ToolFailed(
+                Sentence("conntrackd needs a link to the other gateway, with both addresses of one family.")
+            )
         shared = tuple(checked_address(address) for address in setup["shared"])
         return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
 

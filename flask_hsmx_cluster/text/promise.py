@@ -108,7 +108,7 @@ def _texts(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.RESTART: (_("The active gateway's agent is restarted, for example for an upgrade"),
                         _("The virtual IPs stay in place, and the passive gateway waits for the new agent.")),
         Fault.POWER_OFF: (_("The active gateway loses power"),
-                          _("The passive gateway misses its heartbeats, probes every path at once, and takes over.")),
+                          _("The passive gateway misses its heartbeats, probes every link at once, and takes over.")),
         Fault.POWER_OFF_DIRECT: (_("Power loss, with a direct cable between the gateways"),
                                  _("The cable loses its carrier, so the passive gateway probes immediately.")),
         Fault.POWER_BLINK: (_("Power loss, and the gateway is back before the failure was detected"),

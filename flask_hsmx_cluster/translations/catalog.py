@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
+from decimal import Decimal
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal
@@ -13,6 +15,8 @@ from ..sentence import Sentence
 from . import LANGUAGES
 
 FOLDER = Path(__file__).parent
+#: How the agent writes a large count, and a value named ``seconds``.
+_COUNT, _SECONDS = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+"), re.compile(r"[0-9]+\.[0-9]+")
 Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
 #: For each style: the CLDR skeleton of its date, and the ``strftime`` format of its time.
 _STYLES: dict[Style, tuple[str, str]] = {
@@ -33,7 +37,8 @@ class Translator:
     def gettext(self, text: str, /, **values: object) -> str:
         """Return a text or a :class:`~.sentence.Sentence` in this language, with ``%(name)s`` filled in."""
         if isinstance(text, Sentence):
-            return self.template(text.key) % self.filled(**text.values)
+            values = {name: self._localised(name, value) for name, value in text.values.items()}
+            return self.template(text.key) % self.filled(**values)
         return self.template(text) % self.filled(**values) if values else self.template(text)
 
     def ngettext(self, one: str, many: str, count: int, /, **values: object) -> str:
@@ -54,7 +59,7 @@ class Translator:
         """Return values with the sentences among them translated."""
         return {name: self.gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
 
-    def number(self, value: float, digits: int = 0) -> str:
+    def number(self, value: float | Decimal, digits: int = 0) -> str:
         if self.language == "en":
             return f"{value:,.{digits}f}"
         from babel.numbers import format_decimal
@@ -71,6 +76,12 @@ class Translator:
         if style == "weekday":  # CLDR has no skeleton for it
             return format_date(when.date(), skeleton, locale)
         return ", ".join(filter(None, [skeleton and format_skeleton(skeleton, when, locale=locale), time]))
+
+    def _localised(self, name: str, value: str) -> str:
+        """Return a sentence's value with this language's separators: in German, "1,200" is little more than one."""
+        if len(value) < 20 and (_COUNT.fullmatch(value) or (name == "seconds" and _SECONDS.fullmatch(value))):
+            return self.number(Decimal(value.replace(",", "")), len(value.partition(".")[2]))
+        return value
 
     def _messages(self) -> dict[str, tuple[str, ...]]:
         return messages(self.language.partition("_")[0])

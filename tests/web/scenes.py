@@ -27,7 +27,7 @@ _WITH_ARGUMENTS = {
     "settings": "?tab=settings", "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
     "rehearsal_sheet": "rehearsal/sheets/00000001", "incident": f"history/incidents/{FAILOVER['id']}",
 }  # fmt: skip
-_SILENT = "gateway-b stopped answering (no heartbeat on any path for 131 ms)"
+_SILENT = "gateway-b stopped answering (no heartbeat on any link for 131 ms)"
 
 
 def alarm(key: str, severity: str, text: str, remedy: str, since_s: float = 754.0) -> Json:

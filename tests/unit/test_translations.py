@@ -1,0 +1,83 @@
+"""Each text for people is marked and translated, and each translation is used."""
+
+import ast
+import re
+from datetime import UTC, datetime
+
+import pytest
+from jinja2 import Environment, nodes
+
+from flask_hsmx_cluster.sentence import Sentence, joined
+from flask_hsmx_cluster.translations.catalog import Translator, messages
+
+from ..translations import MARKERS, PACKAGE, TRANSLATED, calls, literals, texts
+
+UPDATE = "Run `python -m tests.translations`, and translate the empty entries."
+#: The positions of the texts among the arguments.
+SHOWN = {"Alarm": (2, 3), "Finding": (1, 2), "record": (2,), "note": (2,), "RequestRefused": (0, 1),
+         "PeerUnavailable": (0, 1), "NetworkError": (0, 1), "ToolFailed": (0, 1), "show_message": (0,)}  # fmt: skip
+#: These serve the command line or REST alone.
+ENGLISH = re.compile(r"(^|/)cli\b|^installation/|^replication/commands|^settings/rest_input|^web/(api|access)")
+
+
+def placeholders(text):
+    return set(re.findall(r"%\(\w+\)[sd]|\{\w+\}", text))
+
+
+@pytest.mark.parametrize("language", TRANSLATED)
+def test_a_catalog_has_all_texts_and_no_others(language):
+    wanted, found = {forms[0] for forms in texts()}, messages(language).keys()
+    assert not wanted - found, UPDATE
+    assert not found - wanted, UPDATE
+
+
+@pytest.mark.parametrize("language", TRANSLATED)
+def test_a_translation_takes_the_values_of_its_text(language):
+    for forms in texts():
+        found = messages(language)[forms[0]]
+        assert len(found) == len(forms) and placeholders(found[-1]) == placeholders(forms[-1]), forms
+        assert placeholders(found[0]) <= placeholders("".join(forms)), forms
+        if "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", forms[0]):
+            assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(found)), forms
+
+
+def test_alarms_events_and_errors_have_marked_texts():
+    bare = []
+    for path in PACKAGE.rglob("*.py"):
+        name = str(path.relative_to(PACKAGE))
+        for called, call in () if ENGLISH.search(name) else calls(path):
+            shown = [call.args[index] for index in SHOWN.get(called, ()) if index < len(call.args)]
+            keys = call.args[: MARKERS.get(called, 0)]
+            if any(isinstance(text, ast.JoinedStr) for text in shown + keys) or any(
+                " " in literal for text in shown for literal in literals(text)
+            ):
+                bare.append(f"{name}:{call.lineno}")
+    assert not bare
+
+
+def test_templates_have_no_unmarked_words():
+    bare = {}
+    for path in PACKAGE.rglob("*.html"):
+        html = "".join(node.data for node in Environment().parse(path.read_text()).find_all(nodes.TemplateData))
+        text = re.sub(r"<(code|pre)\b.*?</\1>|<[^>]*>", " ", html, flags=re.DOTALL)
+        if words := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):
+            bare[path.name] = words
+    assert not bare
+
+
+def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
+    why = Sentence("%(peer)s did not answer for %(seconds)s s", peer="5.2", seconds="1.5")
+    text = Translator("de").gettext(joined([Sentence("Became passive: %(why)s", why=why), "1,200"]))
+    assert "5.2" in text and "1,5" in text and text.endswith(" 1.200")
+    assert "answer" not in text and "Became" not in text
+
+
+@pytest.mark.parametrize(
+    ("language", "number", "date"),
+    [("en", "1,234.5", "5 Mar 2030"), ("de", "1.234,5", "5. März 2030"), ("fr", "1\u202f234,5", "5 mars 2030"),
+     ("nl", "1.234,5", "5 mrt")],
+)  # fmt: skip
+def test_numbers_and_dates_are_written_as_the_reader_writes_them(language, number, date):
+    written = Translator(language).format_time(datetime(2030, 3, 5, 23, 4, tzinfo=UTC))
+    assert Translator(language).number(1234.5, 1) == number
+    assert written.startswith(date) and written.endswith("23:04 UTC")

@@ -1,0 +1,64 @@
+"""Pages follow the reader's language and time zone. Command line and REST stay English."""
+
+import pytest
+from flask import request
+
+from flask_hsmx_cluster.errors import ConfigError
+from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.translate import ZONE_COOKIE, format_time, gettext, moment
+from flask_hsmx_cluster.translations.catalog import Translator
+
+from ..translations import TRANSLATED
+from .conftest import PREFIX
+
+ALARM = Sentence("Heartbeats from %(peer)s have stopped", peer="gateway-b")
+PAGES = ("/", "/events", "/history", "/rehearsal", "/revisions", "/networks", "/notifications", "/promise")
+
+
+@pytest.mark.parametrize("language", TRANSLATED)
+def test_the_setting_chooses_the_language_of_pages_only(make_app, formed, language):
+    formed.alarms = [{"key": "peer", "severity": "critical", "text": ALARM, "remedy": "", "since_s": 1}]
+    app = make_app(HSMX_CLUSTER_LANGUAGE=language)
+    client = app.test_client()
+    for path in PAGES:
+        page = client.get(PREFIX + path)
+        assert page.status_code == 200 and f'<html lang="{language}"' in page.text, path
+    page = client.get(f"{PREFIX}/").text.replace("&#39;", "'")
+    assert Translator(language).gettext(ALARM) in page and ALARM not in page
+    assert client.get(f"{PREFIX}/api/status").json["alarms"][0]["text"] == ALARM
+    assert ALARM in app.test_cli_runner().invoke(args=["cluster", "status"]).output
+
+
+@pytest.mark.parametrize(("asked", "shown"), [("fr", "fr"), ("de_CH", "de"), ("ja", "en")])
+def test_flask_babel_goes_before_the_setting(make_app, formed, asked, shown):
+    from flask_babel import Babel
+
+    app = make_app(HSMX_CLUSTER_LANGUAGE="nl")
+    app.jinja_options = {}
+    Babel(app, locale_selector=lambda: request.headers["X-Language"])
+    assert f'<html lang="{shown}"' in app.test_client().get(f"{PREFIX}/", headers={"X-Language": asked}).text
+
+
+def test_an_unknown_language_is_refused_by_name(make_app):
+    with pytest.raises(ConfigError, match="HSMX_CLUSTER_LANGUAGE"):
+        make_app(HSMX_CLUSTER_LANGUAGE="deutsch")
+
+
+def test_times_are_in_the_browsers_zone(app):
+    with app.test_request_context(headers={"Cookie": f"{ZONE_COOKIE}=Asia/Tokyo"}):
+        assert format_time("2030-03-05T23:04:00+00:00") == "6 Mar 2030, 08:04 JST"
+        assert format_time("yesterday") == "yesterday"
+
+
+@pytest.mark.parametrize("zone", ["Mars/Olympus", "../../etc/passwd", "Europe", "zone.tab", "x" * 500])
+def test_an_invalid_zone_is_ignored(app, zone):
+    with app.test_request_context():
+        expected = format_time(0)
+    with app.test_request_context(headers={"Cookie": f"{ZONE_COOKIE}={zone}"}):
+        assert format_time(0) == expected
+
+
+def test_text_beside_a_time_stays_text(app):
+    with app.test_request_context():
+        html = gettext("%(who)s at %(when)s", who="<b>", when=moment(0))
+    assert html.startswith("&lt;b&gt; at <time ")
