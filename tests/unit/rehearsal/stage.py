@@ -13,6 +13,11 @@ from ...waiting import within
 from ..gateways import World
 
 
+def _named(snapshot, name: str):
+    """Let a fake heartbeat name its gateway as the settings do."""
+    return lambda: (seen := snapshot()) | {"node": seen["node"] | {"name": name}}
+
+
 class Stage:
     """:ivar mute: names of gateways that give guests no answer.
     :ivar go: the rehearsal waits after its first failover while this is cleared.
@@ -48,6 +53,8 @@ class Stage:
             stage.go.wait()
             look_at_services(*arguments)
 
+        for name, gateway in world.gateways.items():
+            monkeypatch.setattr(gateway.heartbeat, "snapshot", _named(gateway.heartbeat.snapshot, name))
         monkeypatch.setattr(gateways, "Prober", Prober)
         monkeypatch.setattr(gateways, "ports_now", list)
         monkeypatch.setattr(manager, "datetime", Clock)
