@@ -61,6 +61,7 @@ def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(
     lab.faults.power_off(active)
     assert within(20, lambda: passive.holds(FORMER) and not passive.holds(NEW) and users(passive, "settings_reverted"))
     lab.faults.power_on(active)
+    active.wait_until_ready()
     assert within(20, lambda: active.call("settings")["revision"] == passive.call("settings")["revision"])
     assert not active.call("settings")["conflict"] and not passive.call("settings")["conflict"]
 
