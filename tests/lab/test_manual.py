@@ -415,7 +415,7 @@ def test_what_is_synchronized(pair: Pair) -> None:
     with connect(active) as connection:
         found = connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'").fetchall()
     for gateway in (active, passive):
-        page = pair.open(gateway).follow("What is shared")
+        page = pair.open(gateway, f"{CLUSTER}quarantine").follow("What is shared")
         assert {f"public.{table}" for (table,) in found} <= {each.text for each in page.all("h2")}
 
 
