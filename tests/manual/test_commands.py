@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shlex
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import click
 import pytest
+from click.testing import Result
 from flask import Flask
 from flask.cli import ScriptInfo
 
@@ -82,31 +84,34 @@ def _in_a_directory_with_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("lines", examples(), ids=lambda lines: lines[0][:40])
-def test_an_example_succeeds(app: Flask, agent: FakeAgent, lines: list[str]) -> None:
-    agent.form()
-    for line in lines:
-        command = parse(app, line)
-        if command in ("create", "join"):
-            agent.settings = None
-        if SAFE.match(command) and not NOT_FAKED.match(line):
-            typed = INPUT.get(command, "a-password")
-            result = app.test_cli_runner().invoke(args=["cluster", *arguments(line)], input=f"{typed}\n")
-            assert result.exit_code == 0, (line, result.output)
+def run(app: Flask, line: str) -> Result | None:
+    """Parse a line, and run it if that is safe."""
+    command = parse(app, line)
+    if not SAFE.match(command) or NOT_FAKED.match(line):
+        return None
+    typed = INPUT.get(command, "a-password")
+    return app.test_cli_runner().invoke(args=["cluster", *arguments(line)], input=f"{typed}\n")
 
 
-@pytest.mark.parametrize("line", mentions())
-def test_a_mentioned_command_is_understood(app: Flask, formed: FakeAgent, line: str) -> None:
-    """The agent may refuse it, because the placeholders name nothing that it has."""
-    formed.verb_verify = formed.verb_verified = compared  # or the command would wait for the comparison's end
-    try:
-        command = parse(app, line)
-    except click.MissingParameter:
-        return
-    if SAFE.match(command) and not NOT_FAKED.match(line):
-        result = app.test_cli_runner().invoke(args=["cluster", *arguments(line)])
-        assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
-        assert result.exit_code in (0, 1), result.output
+def test_the_examples_succeed(app: Flask, agent: FakeAgent) -> None:
+    for lines in examples():
+        agent.form()
+        for line in lines:
+            if line.startswith(("create ", "join ")):
+                agent.settings = None
+            result = run(app, line)
+            assert result is None or result.exit_code == 0, (line, result.output)
+
+
+def test_the_mentioned_commands_are_understood(app: Flask, agent: FakeAgent) -> None:
+    """The agent may refuse them, because the placeholders name nothing that it has."""
+    agent.verb_verify = agent.verb_verified = compared  # or the command would wait for the comparison's end
+    for line in mentions():
+        agent.form()
+        with contextlib.suppress(click.MissingParameter):
+            if result := run(app, line):
+                assert result.exception is None or isinstance(result.exception, SystemExit), (line, result.exception)
+                assert result.exit_code in (0, 1), (line, result.output)
 
 
 def test_a_wrong_line_is_noticed(app: Flask) -> None:
