@@ -367,7 +367,7 @@
         const address = other.querySelector("input");
         address.value = answer.matched[name];
         address.classList.add("hsmx-fetched");
-        typed = true;
+        address.dispatchEvent(new Event("input", {bubbles: true}));  // as if typed: the save bar shows the change
       } else {
         notes.push(note(answer.unmatched[name] || name));
       }
