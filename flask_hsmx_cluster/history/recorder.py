@@ -76,6 +76,7 @@ class Recorder:
         self._sampled_at = self._edge_at = 0.0  # boot time
         self._recorded = -1  # the node store's count of events at the last sample
         self._copied = (-1, -1)  # that count, and the archive's, when all own events were in the archive
+        self._node, self._inherited = "", 0  # this gateway's id, and the last event from before it had that id
         self.pending: deque[Sample] = deque(maxlen=MAX_PENDING)
         rpc.handle("history", self._answer)
 
@@ -125,9 +126,10 @@ class Recorder:
     def copy_own(self, pages: int) -> bool:
         """Copy new events from the node store. Return whether none is left."""
         store, node, recorded = self._cluster.store, self._cluster.node_id, self._cluster.store.recorded
+        self._follow_identity()
         if (recorded, self._archive.changes) == self._copied:
             return True
-        after = self._archive.newest("event", node)[0]
+        after = max(self._archive.newest("event", node)[0], self._inherited)
         newest = next((event["id"] for event in store.events(1)), 0)
         if newest < after:
             self._archive.rewind("event", node, newest)
@@ -139,6 +141,16 @@ class Recorder:
             return False
         self._copied = recorded, self._archive.changes
         return True
+
+    def _follow_identity(self) -> None:
+        """Drop the original's rows when a cloned disk gets its own id. It may join the original, which has them all."""
+        with self._lock:
+            node = self._cluster.node_id
+            if self._node not in ("", node):
+                self._inherited = max(self._inherited, self._archive.newest("event", self._node)[0])
+                for table in KEPT:
+                    self._archive.rewind(table, self._node, 0)
+            self._node = node
 
     # The other gateway ----------------------------------------------------------------------------------
 

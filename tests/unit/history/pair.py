@@ -34,7 +34,7 @@ class Pair:
         monkeypatch.setattr(store, "wall_time", lambda: iso(self.time()))
         world.tap = self._deliver
         for name in "AB":
-            self._hear(name)
+            self.hear(name)
 
     def time(self) -> float:
         return self.now + self.ahead_s[self._running]
@@ -81,7 +81,7 @@ class Pair:
         self.dead.clear()
         with self.on("A"):
             self.world.restart("A")
-        self._hear("A")
+        self.hear("A")
         self.record("B", "peer_back", "info", "A is heard again on sync")
         self.record("B", "alarm_peer", "info", "Over: A is not heard on any path.")
         self.now += 1
@@ -91,7 +91,7 @@ class Pair:
         with self.on(to):
             return deliver()
 
-    def _hear(self, name: str) -> None:
+    def hear(self, name: str) -> None:
         heartbeat, other = self.world.gateways[name].heartbeat, "AB".replace(name, "")
         plain = heartbeat.snapshot
 

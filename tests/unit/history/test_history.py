@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sqlite3
 from itertools import pairwise
 from typing import Any
@@ -15,6 +16,7 @@ from flask_hsmx_cluster.history import archive, timeline
 from flask_hsmx_cluster.history.archive import Archive, Head, Sample
 from flask_hsmx_cluster.sentence import Sentence
 
+from ..gateways import ENDS_OF_B
 from .pair import NOON, Pair
 
 THOROUGH = pytest.mark.thorough
@@ -184,6 +186,26 @@ def test_a_damaged_file_is_filled_again(pair: Pair, keep: int) -> None:
     for name in "AB":
         assert [one["text"] for one in pair.ask(name, "history")["incidents"]] == ["A stall"]
     assert file_of(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
+
+
+def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: Pair) -> None:
+    world = pair.world
+    pair.record("A", "stall", "warning", "Before the copy")
+    pair.run(5)
+    world.b.service.leave()
+    world.close()
+    shutil.copytree(world.root / "A", world.root / "B", dirs_exist_ok=True)
+    world.start("A"), world.start("B")
+    pair.job("B", "copy history")
+    pair.now += 600
+    pair.record("A", "stall", "warning", "After the copy")
+    world.b.service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
+    for name in "AB":
+        pair.hear(name)
+    pair.run(2)
+    for name in "AB":
+        stalls = [head.node for head in file_of(pair, name).heads() if head.kind == "stall"]
+        assert stalls == [world.a.store.node_id] * 2
 
 
 def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
