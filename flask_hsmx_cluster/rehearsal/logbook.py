@@ -104,7 +104,7 @@ class Logbook:
         with self._lock:
             before = self.book
             book = before.merged(news)
-            if book == before:
+            if book == before or not book.cluster_id:  # a rehearsal may end after its gateway has left
                 return
             try:
                 file_io.write(self._path, json.dumps(book.as_json()))

@@ -26,8 +26,8 @@ STEADY_S = 1.0
 ANSWER_S, SERVICES_S, READY_S = 5.0, 30.0, 60.0
 #: How long the comparison of the data may take, s.
 COMPARE_S = 1800.0
-#: How long the way back is tried after a failure, s.
-RETURN_S = 20.0
+#: How long the way back is tried after a failure, s. It is refused until the cluster is ready again.
+RETURN_S = READY_S
 POLL_S = 0.25
 #: More gaps than this before a failover show a firewall that limits pings.
 MAX_GAPS = 3
@@ -82,7 +82,7 @@ class Run:
         publish: Callable[[Sheet], Sheet],
     ) -> None:  # fmt: skip
         self.sheet, self._here, self._there, self._compare, self._publish = sheet, here, there, compare, publish
-        self.stopped = threading.Event()
+        self.stopped = self._ends_pause = threading.Event()
         self._offset = Offset()
         self._asked_to_move = False
 
@@ -126,9 +126,8 @@ class Run:
         self._note(failed_step=failed, **cause)
         if go_back and self._asked_to_move:
             self._note(step="failback")
-            self.stopped = threading.Event()  # nobody stops the way back
-            with suppress(ClusterError, _Stopped):
-                self._wait(self._go_back, RETURN_S)
+            self._ends_pause = threading.Event()  # nobody stops the way back
+            self._wait(self._go_back, RETURN_S)
         self.sheet = replace(self.sheet, result=result)
 
     def _go_back(self) -> bool:
@@ -149,7 +148,7 @@ class Run:
         self.sheet = self._publish(replace(self.sheet, **changes))
 
     def _pause(self, seconds: float) -> None:
-        if self.stopped.wait(seconds):
+        if self._ends_pause.wait(seconds):
             raise _Stopped
 
     def _wait(self, done: Callable[[], bool], limit_s: float) -> bool:

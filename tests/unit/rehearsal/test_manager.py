@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.rehearsal import manager
+from flask_hsmx_cluster.rehearsal import manager, run
 from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
 
 from ..gateways import ENDS_OF_B
@@ -120,6 +120,28 @@ def test_it_can_be_stopped_from_the_other_gateway(stage):
     assert stage.ended("B")["result"] == "stopped" and stage.active() == "A" and not stage.alarms("A")
     with pytest.raises(RequestRefused, match="No rehearsal"):
         stage.service("B").rehearsal_stop()
+
+
+def test_the_way_back_cannot_be_stopped(stage, monkeypatch):
+    there = stage.service("A")._rehearsals._there
+    hand_over = there.hand_over
+
+    def refuse_once():
+        there.hand_over = hand_over
+        stage.service("A").rehearsal_stop()
+        raise RequestRefused("A is not ready yet.")
+
+    there.hand_over = refuse_once
+    monkeypatch.setattr(run, "RETURN_S", 60.0)
+    stage.mute.add("B")
+    assert stage.rehearse()["result"] == "failed" and stage.active() == "A"
+
+
+def test_a_gateway_that_leaves_meanwhile_keeps_no_alarm(stage):
+    stage.begin_and_hold()
+    stage.service("A").leave()
+    stage.finish()
+    assert not stage.alarms("A")
 
 
 def test_it_fails_if_the_other_gateway_dies(stage, world):
