@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -92,7 +93,7 @@ class _Held:
     def left_s(self) -> float:
         """Return the remaining time. After a reboot it comes from the wall clock, which may have been set back."""
         left_s = self.until.left_s()
-        return left_s if left_s <= self.trial.within_s + APPLYING_S else 0.0
+        return left_s if left_s <= self.trial.within_s + APPLYING_S else -math.inf
 
 
 class Trials(Manager):
@@ -228,10 +229,10 @@ class Trials(Manager):
         return held
 
     def _keep(self, held: _Held) -> None:
-        """Store a trial. That of the settings in force stays, too: the newer revision may yet be refused."""
+        """Store a trial. A new one drops all others but that of the settings in force: it may yet be refused."""
         with self._lock:
-            applied = self._cluster.require_heads().applied.digest
-            kept = {**{key: one for key, one in self._held.items() if key == applied}, held.trial.digest: held}
+            applied, known = self._cluster.require_heads().applied.digest, held.trial.digest in self._held
+            kept = {key: one for key, one in self._held.items() if known or key == applied} | {held.trial.digest: held}
             self._cluster.store.set_trials([
                 json.dumps({**vars(one), "trial": one.trial.to_dict(), "until": vars(one.until)})
                 for one in kept.values()

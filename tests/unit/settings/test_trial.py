@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -91,6 +93,34 @@ def test_a_restart_of_both_agents_keeps_the_deadline(world: World, wait: Wait) -
     wait(25)
     tick(world.b)
     assert hold_s(world.a) == hold_s(world.b) == FORMER
+
+
+def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save(world.a, confirm_within_s=60)
+    earlier = SimpleNamespace(now=lambda _: datetime.now(UTC) - timedelta(days=1), fromisoformat=datetime.fromisoformat)
+    monkeypatch.setattr(clock, "datetime", earlier)
+    monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
+    tick(world.restart("B"))
+    assert hold_s(world.b) == FORMER
+    assert world.b.service._settings.trials.status()["reverted"] is None, "or its note would stay for a day"
+
+
+def test_news_about_the_first_change_does_not_end_the_trial_of_the_second(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save(world.a, confirm_within_s=60)
+    sync = world.a.service._revisions
+    change_to = sync._change_to
+
+    def confirm_first(revision: Any) -> Any:
+        world.a.service.confirm_settings()
+        return change_to(revision)
+
+    monkeypatch.setattr(sync, "_change_to", confirm_first)
+    answer = save(world.a, 10, confirm_within_s=60)
+    assert waiting(world.a)["revision"] == waiting(world.b)["revision"] == answer["revision"]
 
 
 def test_gateways_that_are_cut_off_revert_alone_without_a_conflict(world: World, wait: Wait) -> None:
