@@ -122,8 +122,9 @@ class Agent(ABC):
         self._other_managers = ManagersWatch()
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
-        managers = (self._path_mtu, self._firewall, self._notifier, self._renewal, self._data, self._services,
-                    self._pppoe, self._conntrack, self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
+        managers = (self._settings.trials, self._path_mtu, self._firewall, self._notifier, self._renewal, self._data,
+                    self._services, self._pppoe, self._conntrack, self._files, self._history, self._rehearsals,
+                    arbiter)  # fmt: skip
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
@@ -231,7 +232,6 @@ class Agent(ABC):
         """Return period (s) and work of each periodic job, by name; the work returns its result in words."""
         return {
             "deliver settings": (DELIVER_INTERVAL_S, self._revisions.deliver),
-            **self._settings.trials.periodic_jobs(),
             "finish joining": (FINISH_INTERVAL_S, self._joining.finish),
             "put settings in force": (IN_FORCE_INTERVAL_S, self._come_into_force),
             "own addresses": (OWN_ADDRESSES_INTERVAL_S, self._cluster.restore_own_addresses),

@@ -17,11 +17,15 @@ SIGNS: dict[Kind, str] = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "
 
 @dataclass(frozen=True)
 class Row:
-    """A status row, for example of a service, hook or check."""
+    """A status row, for example of a service, hook or check.
+
+    :param age_s: the duration in its text that counts up on an open page.
+    """
 
     kind: Kind
     name: str
     text: str
+    age_s: float | None = None
 
     @property
     def sign(self) -> str:
@@ -157,7 +161,8 @@ def _services(report: dict[str, Any]) -> Iterator[Row]:
             else:
                 text = _("running for %(time)s; runs on the active gateway only.", time=since)
             again = _("Restarted %(n)s times: %(why)s", n=service["restarts"], why=service["problem"])
-            yield Row("bad", name, f"{text} {again}") if service["restarts"] > 1 else Row("ok", name, text)
+            flaps = service["restarts"] > 1
+            yield Row("bad" if flaps else "ok", name, f"{text} {again}" if flaps else text, service["since_s"])
         else:
             yield Row("plain", name, _("stopped; runs on the active gateway only"))
 

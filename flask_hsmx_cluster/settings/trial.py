@@ -14,7 +14,7 @@ import json
 import logging
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -25,6 +25,7 @@ from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
 from ..agent.store.revision_log import Origin
+from ..alarms import Alarm
 from ..errors import ClusterError, RequestRefused
 from ..linux.clock import Moment, boot_time_s
 from ..peer.rpc import PeerRPC
@@ -107,6 +108,7 @@ class Trials(Manager):
         self._lock = threading.RLock()  # never held while the peer is asked
         self._started_at = boot_time_s()
         self._told: Trial | None = None  # what the peer knows
+        self._failure: ClusterError | None = None  # why the way back could not be taken
         self._moves: tuple[str, dict[str, str]] = "", {}
         self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
         for text in cluster.store.trials():
@@ -121,7 +123,13 @@ class Trials(Manager):
         rpc.handle("trial", self._on_trial)
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (lambda: INTERVAL_S if self._unsettled() else DORMANT_S, self._look)}
+        # A failed attempt may have moved the addresses back and forth, so it is not repeated every second.
+        return {JOB: (lambda: INTERVAL_S if self._unsettled() and not self._failure else DORMANT_S, self._look)}
+
+    def alarms(self) -> Iterator[Alarm]:
+        if (failure := self._failure) and self._open():
+            text = Sentence("The unconfirmed settings cannot be undone: %(why)s", why=failure.message)
+            yield Alarm("settings_not_reverted", "critical", text, failure.remedy)
 
     def status(self) -> Json:
         """Return the revision that waits for its confirmation, and the one that has just been reverted."""
@@ -270,6 +278,15 @@ class Trials(Manager):
     # -- the job ----------------------------------------------------------------------------------------------
 
     def _look(self) -> str:
+        try:
+            result = self._settle()
+        except ClusterError as error:
+            self._failure = error
+            raise
+        self._failure = None
+        return result
+
+    def _settle(self) -> str:
         if self._cluster.heads() is None or self._cluster.replaced:
             self._held = self._held if self._cluster.foreign else {}
             return "not in a cluster"

@@ -27,11 +27,12 @@ HEAD_START_S = 0.5
 NEXT_PAGE_S = 4
 
 
-def perform(act: Callable[[], str], then: str = ".index") -> Answer:
+def perform(act: Callable[[], str], then: str = ".index", of_gateway: bool = False) -> Answer:
     """Carry out an action, and lead to its confirmation.
 
     :param act: calls the agent, and returns the confirmation.
     :param then: the endpoint of the next page.
+    :param of_gateway: the action concerns the gateway that showed the form, and is still wanted if that is passive now.
     """
     former = request.form.get("active", "")[:32]
     next_page = url_for(then, moved_from=former or None)
@@ -39,7 +40,7 @@ def perform(act: Callable[[], str], then: str = ".index") -> Answer:
         status = call("status")
         serving = words.active(status)
         # A browser repeats a request whose connection was reset. That must not undo the action.
-        if serving is not None and serving["id"] != former:
+        if serving is not None and serving["id"] != former and not (of_gateway and status["node"]["id"] == former):
             return redirect(next_page, 303)
         if "watched" not in request.form and status["readiness"]["ready"] and _is_through_virtual_ip(status):
             return _answer_first(act, status, next_page)

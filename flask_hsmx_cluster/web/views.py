@@ -278,7 +278,7 @@ def maintenance() -> Answer:
         return _("Maintenance is on for %(time)s.", time=words.duration(answer["left_s"]))
 
     if form.on.data == "1":
-        return handover.perform(begin)
+        return handover.perform(begin, of_gateway=True)
     call("maintenance", on=False)
     show_message(_("Maintenance is off. This gateway takes over again if the other gateway fails."))
     return redirect(url_for(".index"), 303)
@@ -296,7 +296,9 @@ def leave() -> Answer:
     form = forms.LeaveForm()
     demand(form)
     before = call("status")
-    return handover.perform(lambda: words.left(before, call("leave", force=form.force.data)["peer_informed"]))
+    return handover.perform(
+        lambda: words.left(before, call("leave", force=form.force.data)["peer_informed"]), of_gateway=True
+    )
 
 
 @needs("administer")

@@ -172,6 +172,12 @@ def test_ticking_keeps_text_as_text() -> None:
 # ---- a failover through the virtual IP ----
 
 
+def test_maintenance_is_still_begun_after_the_role_has_moved(client: Any, formed: FakeAgent) -> None:
+    client.post(PREFIX + "/failover", data={"active": OWN_ID})
+    client.post(PREFIX + "/maintenance", data={"active": OWN_ID, "on": "1", "duration_s": "3600"})
+    assert formed.verb_status()["node"]["maintenance_left_s"] is not None
+
+
 def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
     for _ in range(2):
         answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})

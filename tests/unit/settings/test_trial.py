@@ -220,6 +220,17 @@ def test_a_full_disk_saves_nothing_without_its_way_back(world: World) -> None:
     assert agree(world, FORMER)
 
 
+def test_a_way_back_that_fails_is_an_alarm_and_is_tried_seldom(world: World, wait: Wait) -> None:
+    save(world.a, confirm_within_s=60)
+    wait(60)
+    with full_disk(world.a.store), pytest.raises(ClusterError):
+        tick(world.a)
+    assert "settings_not_reverted" in {alarm["key"] for alarm in world.a.service.status()["alarms"]}
+    assert world.a.service.periodic_jobs()[trial.JOB][0]() == trial.DORMANT_S
+    tick(world.a)
+    assert agree(world, FORMER) and not list(world.a.service._settings.trials.alarms())
+
+
 def test_own_addresses_that_no_settings_had_stated_return(world: World, wait: Wait) -> None:
     held = world.a.service.settings()
     addresses = {world.a.store.node_id: ["10.0.0.11/24"], world.b.store.node_id: ["10.0.0.12/24"]}
