@@ -185,7 +185,7 @@ class HistoryManager(Manager):
 
 
 def _not_heard(peer: Json) -> str:
-    return Sentence("%(peer)s is not heard, so its latest events may be missing.", peer=peer["name"])
+    return Sentence("%(peer)s is unreachable, so its latest events may be missing.", peer=peer["name"])
 
 
 def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incident:

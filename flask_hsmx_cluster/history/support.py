@@ -98,7 +98,7 @@ class Support:
         if not peer:
             return self._own(part)
         if (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") == "unknown":
-            raise PeerUnavailable(Sentence("The other gateway is not heard."),
+            raise PeerUnavailable(Sentence("The other gateway is unreachable."),
                                   Sentence("Download the support file again when it is back."))  # fmt: skip
         return self._redacted(self._rpc.ask("support", 8.0, part=part).get("content"))
 

@@ -16,7 +16,7 @@ def spans() -> dict[str, str]:
 
 
 def states() -> dict[str, str]:
-    return {"active": _("Active"), "passive": _("Passive"), "off": _("Off or not heard"), "unknown": _("No record")}
+    return {"active": _("Active"), "passive": _("Passive"), "off": _("Off or unreachable"), "unknown": _("No record")}
 
 
 def sign(severity: str) -> tuple[str, str, str]:
@@ -160,7 +160,7 @@ def _alarm_subject(key: str) -> str:
     about = {
         "path": _("no heartbeats (%(name)s)", name=link_name(name)),
         "loss": _("heartbeat loss (%(name)s)", name=link_name(name)),
-        "carrier": _("no link on %(name)s", name=name),
+        "carrier": _("no carrier on %(name)s", name=name),
         "unseen": _("virtual IP on %(name)s", name=name),
         "conflict": _("address conflict on %(name)s", name=name),
         "missing": _("interface %(name)s is missing", name=name),
@@ -224,7 +224,7 @@ _KINDS = {
     "rehearsal_window": Sentence("Rehearsal window changed"), "firewall_restored": Sentence("Firewall rules restored"),
 }  # fmt: skip
 _ALARMS = {
-    "peer": Sentence("other gateway not heard"), "clone": Sentence("cloned gateway"),
+    "peer": Sentence("other gateway unreachable"), "clone": Sentence("cloned gateway"),
     "reference": Sentence("reference addresses"), "disk": Sentence("disk nearly full"),
     "database": Sentence("database"), "hold": Sentence("no heartbeats"),
     "refused": Sentence("addresses rejected by the kernel"), "restart": Sentence("the other gateway's agent restarts"),

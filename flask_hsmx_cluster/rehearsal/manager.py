@@ -147,7 +147,7 @@ class RehearsalManager(Manager):
     def dismiss(self) -> Json:
         """End the alarm of a failed rehearsal."""
         if (failed := self._logbook.book.alarming()) is None:
-            raise RequestRefused(Sentence("No failed rehearsal raises an alarm."))
+            raise RequestRefused(Sentence("There is no alarm to dismiss."))
         self._add(dismissed=failed.number, durable=True)
         text = Sentence("The alarm of rehearsal %(number)s was dismissed.", number=failed.number)
         self._cluster.store.record("rehearsal_dismissed", "info", text)
@@ -352,7 +352,7 @@ class RehearsalManager(Manager):
             self._peer_problem = Finding("peer", error.message, error.remedy)
             if error.message == _NOT_UNDERSTOOD:
                 self._peer_problem = Finding("version", Sentence("The other gateway's version cannot rehearse."),
-                                             Sentence("Upgrade the cluster software on the other gateway."))
+                                             Sentence("Upgrade the extension on the other gateway."))
             return False
         return True
 

@@ -31,7 +31,7 @@ from .guide import Before, GatewayFacts, Guide, GuideProgress, Kind, progress
 TITLES: dict[Kind, str] = {
     "certificate": Sentence("Certificate renewal"),
     "firmware": Sentence("Firmware upgrade"),
-    "extension": Sentence("Cluster software upgrade"),
+    "extension": Sentence("Extension upgrade"),
 }
 #: Key prefixes of replication alarms about tables. They are shown during an upgrade.
 _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "table_", "column_")

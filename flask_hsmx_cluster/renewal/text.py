@@ -69,7 +69,7 @@ def title(kind: str) -> str:
     return {
         "certificate": _("Renew the certificates"),
         "firmware": _("Upgrade the firmware"),
-        "extension": _("Upgrade the cluster software"),
+        "extension": _("Upgrade the extension"),
     }[kind]
 
 
@@ -79,7 +79,7 @@ def purpose(kind: str) -> str:
         "certificate": _("Each gateway has its own SSL certificate. Certificates are never copied to the other "
                          "gateway."),
         "firmware": _("Each gateway is upgraded and rebooted separately."),
-        "extension": _("Upgrades only the cluster software, if the firmware allows that."),
+        "extension": _("Upgrades only the extension, if the firmware allows that."),
     }[kind]
 
 
@@ -90,7 +90,7 @@ def headline(renewal: Json) -> tuple[Kind, str]:
         return "ok", {
             "certificate": _("Done: both gateways serve their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
-            "extension": _("Done: both gateways run the new cluster software."),
+            "extension": _("Done: both gateways run the new extension."),
         }[renewal["kind"]]
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
@@ -138,7 +138,7 @@ def _tasks(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
               "describe, %(name)s first.", name=name),
         ),
         "extension": (
-            _("Install the new cluster software on %(name)s", name=name),
+            _("Install the new extension on %(name)s", name=name),
             _("Install it on %(name)s only, then restart its agent and web app.", name=name),
         ),
     }  # fmt: skip
@@ -197,7 +197,7 @@ def lines(renewal: Json) -> Iterator[TableRow]:
                 for gateway in both))  # fmt: skip
     if renewal["kind"] != "certificate":
         yield row(_("Firmware"), lambda gateway: _version(gateway, "firmware"))
-        yield row(_("Cluster software"), lambda gateway: _version(gateway, "version"))
+        yield row(_("Extension"), lambda gateway: _version(gateway, "version"))
         yield row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
 
 

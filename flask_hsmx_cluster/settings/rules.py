@@ -41,7 +41,7 @@ _BOUNDS = {
     "boot_hold_s": (BOOT_HOLD_S, Sentence("The start-up delay"), " s"),
     "announce_refresh_s": (ANNOUNCE_REFRESH_S, Sentence("The announcement interval"), " s"),
     "stale_wait_s": (STALE_WAIT_S, Sentence("The extra wait with outdated data"), " s"),
-    "preferred_delay_min": (PREFERRED_DELAY_MIN, Sentence("The delay of the preferred gateway"), " min"),
+    "preferred_delay_min": (PREFERRED_DELAY_MIN, Sentence("The failback delay"), " min"),
 }
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 

@@ -31,7 +31,7 @@ SHARED = {
     "shared": ("⇄", Sentence("shared")),
     "bulk": ("⇢", Sentence("bulk: shared, may lag")),
     "local": ("⌂", Sentence("local: each gateway has its own")),
-    "mirrored": ("⇋", Sentence("swapped: own and other change places")),
+    "mirrored": ("⇋", Sentence("swapped between the gateways")),
     "computed": ("=", Sentence("computed")),
 }
 #: Description of each router advertisement mode.
@@ -194,7 +194,7 @@ def _other(status: dict[str, Any]) -> str:
         return _("%(name)s is unreachable.", name=peer["name"]) if here["role"] == "active" else ""
     other, maintenance = (peer, peer["maintenance"]) if peer["role"] != "active" else (here, here["maintenance_left_s"])
     if maintenance:
-        return _("%(name)s is in maintenance and does not take over.", name=other["name"])
+        return _("%(name)s is in maintenance.", name=other["name"])
     return _("%(name)s is passive.", name=other["name"])
 
 
@@ -251,7 +251,7 @@ def failover_plan(status: dict[str, Any]) -> list[str]:
     """Return what a failover will do, step by step, before it is done."""
     peer, shared = status["peer"], addresses(status)
     if peer is None:
-        return [_("Nothing: no other gateway has joined this cluster.")]
+        return [_("Nothing happens: no other gateway has joined this cluster.")]
     here = status["node"]["name"]
     giver, taker = (here, peer["name"]) if status["node"]["role"] == "active" else (peer["name"], here)
     return [
@@ -270,7 +270,7 @@ def maintenance_plan(status: dict[str, Any]) -> list[str]:
                        addresses=addresses(status), peer=status["peer"]["name"]))
     return [
         *steps,
-        _("This gateway does not take over until maintenance ends. If the other gateway fails, guests are offline."),
+        _("During maintenance this gateway takes over only if the other gateway dies, and a few seconds later."),
         _("Maintenance ends automatically after the time you choose, even after a restart."),
     ]
 

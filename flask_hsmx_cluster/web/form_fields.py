@@ -32,7 +32,7 @@ clean = trimmed(ECHO_MAX)
 def port_label(port: Mapping[str, Any]) -> str:
     """Return a port's label: name, addresses, and whether it lacks a carrier."""
     own = ", ".join(port["addresses"]) or _("no address")
-    return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no cable"))
+    return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no carrier"))
 
 
 def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:

@@ -47,11 +47,11 @@ FAIL_OVER = Table(
     "stopped agent ends in any case. After a refusal, its kernel keeps the addresses for a lease.",
     (
         ROLE,
-        Column("its partner is heard", YES_NO),
+        Column("its peer is heard", YES_NO),
         UNDER_WAY,
         ADDRESSES,
         Column(
-            "guests can reach its partner, as far as is seen from here",
+            "guests can reach its peer, as far as is seen from here",
             {"equally well": ("yes", "neither"), "no": ("no",)},
         ),
         Column(
@@ -80,14 +80,14 @@ def take_over(phase: Phase, clone: bool, answers: bool) -> str:
 
 TAKE_OVER = Table(
     "You force a takeover",
-    "You know more than the gateway, for example that its partner is switched off. If the partner is alive after all, "
+    "You know more than the gateway, for example that its peer is switched off. If the peer is alive after all, "
     "both have the address until they hear each other.",
     (
         Column(
             "this gateway",
             {
                 "is holding or waiting": (Phase.HOLDING, Phase.WAITING),
-                "hears its partner, has just started, or is active": (
+                "hears its peer, has just started, or is active": (
                     Phase.FOLLOWING, Phase.LISTENING, Phase.LEADING,
                 ),
             },
@@ -134,7 +134,7 @@ RETURN = Table(
             "maintenance, a renewal or an upgrade is under way", {"yes": ("here", "there", "renewal"), "no": ("",)},
         ),
         Column(
-            "its partner",
+            "its peer",
             {
                 "is heard, healthy, and has every write": ("well",),
                 "is not, or has just started": ("silent", "ill", "behind", "listens"),
@@ -180,8 +180,8 @@ def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
 
 RESTART = Table(
     "You restart an agent",
-    "The active gateway asks its partner to wait. The kernel keeps the addresses for the new agent. A gateway without "
-    "a partner asks nobody.",
+    "The active gateway asks its peer to wait. The kernel keeps the addresses for the new agent. A gateway without "
+    "a peer asks nobody.",
     (
         ROLE,
         UNDER_WAY,

@@ -48,7 +48,7 @@ NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 
 def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[Core, Heartbeat]:
-    """Return a passive gateway past its start-up delay, and what it will hear of its partner."""
+    """Return a passive gateway past its start-up delay, and what it will hear of its peer."""
     core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     core.phase, core.term, core.behind = Phase.FOLLOWING, mine.term, not mine.position
@@ -67,13 +67,13 @@ def two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, n
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
         core.handle(events.Heard("sync", told), now)
         core.wake(now)
-    return "**this gateway** takes over" if core.role is Role.ACTIVE else "its partner takes over"
+    return "**this gateway** takes over" if core.role is Role.ACTIVE else "its peer takes over"
 
 
 TWO_PASSIVE = Table(
     "Two passive gateways hear each other",
     "Both have listened for two more intervals, and neither is failing over or has a clone. If the winner hasn't "
-    "taken over after about 2 s, its partner does. If a gateway reports that its kernel rejects an address, its "
+    "taken over after about 2 s, its peer does. If a gateway reports that its kernel rejects an address, its "
     "partner takes over at once, even in maintenance.",
     (
         Column("in maintenance", UPKEEP),
@@ -83,7 +83,7 @@ TWO_PASSIVE = Table(
         Column("node id", NODES),
     ),
     two_passive,
-    ("**this gateway** takes over", "its partner takes over"),
+    ("**this gateway** takes over", "its peer takes over"),
     "then",
 )
 
@@ -106,7 +106,7 @@ def beside_a_listener(upkeep: tuple[bool, bool], health: Any, data: Any, reading
         core.wake(now)
     if core.role is Role.ACTIVE:
         return "**takes over**"
-    return "waits, and asks again" if asked else "waits for its partner's delay"
+    return "waits, and asks again" if asked else "waits for its peer's delay"
 
 
 LISTENER = Table(
@@ -118,12 +118,12 @@ LISTENER = Table(
         Column("health", HEALTH),
         Column("data", DATA),
         Column(
-            "its partner's address",
+            "its peer's address",
             {"silent": (Reading.SILENT,), "answers": (Reading.ANSWERED,), "unknown": (Reading.BLIND,)},
         ),
     ),
     beside_a_listener,
-    ("**takes over**", "waits, and asks again", "waits for its partner's delay"),
+    ("**takes over**", "waits, and asks again", "waits for its peer's delay"),
     "this one",
 )
 
@@ -234,8 +234,8 @@ OFFERED = Table(
         Column(
             "because",
             {
-                "its partner's agent is stopped": (HandoverReason.STOP,),
-                "its partner is unhealthy": (HandoverReason.HEALTH,),
+                "its peer's agent is stopped": (HandoverReason.STOP,),
+                "its peer is unhealthy": (HandoverReason.HEALTH,),
                 "an operator asked, maintenance, or this gateway is preferred": (
                     HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
@@ -270,7 +270,7 @@ LAST_WRITES = Table(
             "because",
             {
                 "its agent is stopped, or it is unhealthy": (HandoverReason.STOP, HandoverReason.HEALTH),
-                "an operator asked, maintenance, or its partner is preferred": (
+                "an operator asked, maintenance, or its peer is preferred": (
                     HandoverReason.REQUEST, HandoverReason.MAINTENANCE, HandoverReason.PREFERRED,
                 ),
             },
@@ -294,11 +294,11 @@ def granted(after_s: float, taken_back: bool) -> str:
 
 GRANTED = Table(
     "The role is passed on",
-    "The former active gateway reports that it has released the addresses. It leaves the role to its partner for 1 s. "
+    "The former active gateway reports that it has released the addresses. It leaves the role to its peer for 1 s. "
     "After that they are [two passive gateways](#two-passive-gateways-hear-each-other).",
     (
         Column("since it answered *ready*", {"less than 0.5 s": (0.1,), "longer": (0.6,)}),
-        Column("its partner is heard as active again", YES_NO),
+        Column("its peer is heard as active again", YES_NO),
     ),
     granted,
     ("**takes over**", "stays passive"),
@@ -324,7 +324,7 @@ def lease(found: str, lapsed: bool) -> str:
             effects = core.handle(events.Renewed(now), now)
     if events.Release in kinds(effects):
         waits = core.phase is Phase.WAITING
-        return "**releases**, and lets its partner go first" if waits else "**releases**, and listens"
+        return "**releases**, and lets its peer go first" if waits else "**releases**, and listens"
     return "renews" if events.Renew in kinds(effects) else "serves on"
 
 
@@ -345,7 +345,7 @@ LEASE = Table(
         Column("since the last renewal that the kernel confirmed", {"more than a lease": (True,), "less": (False,)}),
     ),
     lease,
-    ("renews", "serves on", "**releases**, and listens", "**releases**, and lets its partner go first"),
+    ("renews", "serves on", "**releases**, and listens", "**releases**, and lets its peer go first"),
 )
 
 
@@ -362,7 +362,7 @@ def on_the_wire(mac: bytes, role: str, later: bool) -> str:
     if events.Announce in kinds(effects):
         return "raises an alarm, and announces itself"
     return "raises an alarm, no more" if alarm else (
-        "notes that its partner is there" if role == "passive" else "takes it for a leftover"
+        "notes that its peer is there" if role == "passive" else "takes it for a leftover"
     )
 
 
@@ -383,7 +383,7 @@ WIRE = Table(
     ),
     lambda role, mac, later: on_the_wire(mac, role, later),
     (
-        "notes that its partner is there",
+        "notes that its peer is there",
         "raises an alarm, no more",
         "raises an alarm, and announces itself",
         "takes it for a leftover",

@@ -78,7 +78,7 @@ PORT = Table(
                 "nobody": ("none",),
             },
         ),
-        Column("its partner was ever heard as active", {"yes": (False,), "no": (True,)}),
+        Column("its peer was ever heard as active", {"yes": (False,), "no": (True,)}),
         Column("nobody was heard there any more, while the other gateway still was on a cable", YES_NO),
     ),
     one_port,
@@ -274,7 +274,7 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
         return "keeps listening"
     if core.passive.burst is not None:
         return "probes, then as above"
-    return "follows" if heard == "active" else "waits for its partner's delay" if heard == "listens" else (
+    return "follows" if heard == "active" else "waits for its peer's delay" if heard == "listens" else (
         "compares both gateways, see below"
     )
 
@@ -295,7 +295,7 @@ STARTING = Table(
             },
         ),
         Column(
-            "its partner wrote last, as far as known",
+            "its peer wrote last, as far as known",
             {"no": ("no",), "yes; the extra wait runs": ("waits",), "yes; it has waited": ("waited",)},
         ),
     ),
@@ -305,7 +305,7 @@ STARTING = Table(
         "keeps listening",
         "probes, then as above",
         "follows",
-        "waits for its partner's delay",
+        "waits for its peer's delay",
         "compares both gateways, see below",
     ),
 )

@@ -93,7 +93,7 @@ def test_a_failover_is_confirmed_although_its_answer_is_lost(page: Any, formed: 
     page.get_by_role("link", name="Fail over …").click()
     page.get_by_role("dialog").get_by_role("button", name="Fail over").click(no_wait_after=True)
     if not signed_in:
-        page.get_by_role("link", name="Sign in").click()
+        page.get_by_role("link", name="Log in").click()
     page.get_by_text("gateway-b is active now.").wait_for()
 
 

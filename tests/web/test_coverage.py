@@ -53,7 +53,7 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
             assert column.name in text
     for words in (
         "a voucher is good on &lt;both&gt;", "kind &lt;&gt; &#39;wan&#39;", "rule: a licence belongs to one gateway",
-        "not declared", "radius.nas", "bulk: shared, may lag", "swapped: own and other change places",
+        "not declared", "radius.nas", "bulk: shared, may lag", "swapped between the gateways",
         "stored as other on the other gateway", "computed by each gateway",
         "declared local: each gateway has its own value",
         "4 shared, 2 bulk, 1 local; 1 of them not declared", "is a bulk table and may lag behind",

@@ -86,7 +86,7 @@ def test_texts_of_events_stay_text_and_name_the_user(client: Any, pair: Pair) ->
     events = client.get(f"{PREFIX}/events").text
     for page in (events, client.get(re.findall(r'href="([^"]+/incidents/\d+)"', events)[0]).text):
         assert "&lt;script&gt;100%" in page and "By &lt;i&gt;ann" in page and "<b>" not in page and "✓" not in page
-    assert "Alarm cleared: other gateway not heard" in events
+    assert "Alarm cleared: other gateway unreachable" in events
 
 
 def test_a_wrong_link_is_explained(client: Any, pair: Pair) -> None:

@@ -39,7 +39,7 @@ def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
     pair.run(10)
     alone = pair.ask("B", "history")
     assert states(pair, "B") == {"A": ["unknown", "active", "off"], "B": ["unknown", "passive", "active"]}
-    assert "A is not heard" in alone["problem"]
+    assert "A is unreachable" in alone["problem"]
     link = alone["last_failover"]["id"]
     pair.power_on_a()
     pair.run(2)
