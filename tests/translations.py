@@ -65,6 +65,8 @@ def texts() -> dict[Forms, str]:
 def write(language: str, known: dict[str, Forms]) -> None:
     """Write a catalog with the source's texts, and the translations that are known."""
     catalog = Catalog(language, header_comment="# Machine-translated. Corrections are welcome.", fuzzy=False)
+    if language == "fr":  # CLDR has a third form, for millions
+        catalog.mime_headers = [("Plural-Forms", "nplurals=2; plural=(n > 1);")]
     for forms, path in texts().items():
         found = known.get(forms[0], ("",) * len(forms))
         catalog.add(*(both if len(forms) > 1 else both[0] for both in (forms, found)), locations=[(path, None)])
