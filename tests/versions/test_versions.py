@@ -24,6 +24,7 @@ SELECTED = (
     "tests/unit/peer/test_pairing.py", "tests/unit/linux/test_packet_socket.py", "tests/web/test_hosts.py",
     "tests/web/test_cli.py::test_create", "tests/web/test_cli.py::test_status",
     "tests/web/test_settings_page.py::test_save",
+    "tests/unit/test_translations.py::test_numbers_and_dates_are_written_as_the_reader_writes_them",
     "tests/replication/test_pgoutput.py::test_what_a_real_server_sends",
     "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
     "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
