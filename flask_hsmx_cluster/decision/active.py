@@ -187,11 +187,11 @@ class Active:
         handover.next_at = core.now + HANDOVER_REPEAT_S / 2
         causes = frozenset(core.health.causes)
         if handover.motive is HandoverReason.HEALTH:
-            core.brake.moved(core.now, causes)
+            core.damping.moved(core.now, causes)
         elif handover.motive is HandoverReason.PREFERRED:
             core.preference.granted()
         else:
-            core.brake.release(causes)
+            core.damping.release(causes)
         core.step_down(GRANTED_WORDS[handover.motive], Phase.FOLLOWING,
                        evidence=(Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
                                  *((tables.in_words(causes, core.plan),) if causes else ())),
@@ -217,19 +217,19 @@ class Active:
     def watch_health(self) -> None:
         """Fail over to a healthier peer, and unblock causes that the active gateway no longer has."""
         core = self.core
-        if not core.health.causes and not core.brake.in_vain:
+        if not core.health.causes and not core.damping.in_vain:
             self._worse_since = None
             return
         if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
             core.health.forget((REFUSED.kind,))  # the kernel may be asked again
         if core.role is Role.ACTIVE:
             seen = (index for index, port in enumerate(core.peer_ports()) if port.answered)
-            core.brake.in_vain -= {Cause(CauseKind.UNSEEN, index) for index in seen}
+            core.damping.in_vain -= {Cause(CauseKind.UNSEEN, index) for index in seen}
         if core.now - core.since > 10:
             if core.role is Role.ACTIVE:
-                core.brake.in_vain &= core.health.causes
+                core.damping.in_vain &= core.health.causes
             elif core.peer is not None and core.peer.role is Role.ACTIVE:
-                core.brake.in_vain &= core.peer.causes
+                core.damping.in_vain &= core.peer.causes
         self.move_for_health()
 
     def move_for_health(self) -> None:
@@ -256,7 +256,7 @@ class Active:
             self._worse_since = None
             return False
         asked = {Cause(CauseKind.NO_REFERENCE)}
-        blocked = core.brake.blocked(core.now) - core.lan.heard_there_only()
+        blocked = core.damping.blocked(core.now) - core.lan.heard_there_only()
         restarting = core.health.restarting(core.now)
         mine, theirs = frozenset(core.health.causes) - blocked - restarting, core.lan.peer_causes() - restarting
         mine -= {cause for cause in asked if core.health.mended(cause)}
@@ -266,7 +266,7 @@ class Active:
         if self._worse_since is None:
             self._worse_since = core.now
         sure = tables.healthier(mine - asked, theirs - asked) or core.now - self._worse_since >= ASKED_APART_S
-        return sure and core.brake.allows(core.now, mine)
+        return sure and core.damping.allows(core.now, mine)
 
     def _both_active(self, beat: Heartbeat) -> None:
         core = self.core

@@ -67,7 +67,7 @@ class Core:
     why: str = JUST_STARTED
     maintenance: bool = False
     health: Health = field(default_factory=Health)
-    brake: FailoverDamping = field(default_factory=FailoverDamping)
+    damping: FailoverDamping = field(default_factory=FailoverDamping)
     paths: dict[str, PathEvidence] = field(default_factory=dict)
     ports: dict[str, PortEvidence] = field(default_factory=dict)
     peer: Heartbeat | None = None

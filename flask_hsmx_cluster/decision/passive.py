@@ -167,9 +167,9 @@ class Passive:
         core = self.core
         self.granted = None
         if grant.motive is HandoverReason.HEALTH:
-            core.brake.moved(core.now, grant.causes)
+            core.damping.moved(core.now, grant.causes)
         elif grant.motive is not HandoverReason.PREFERRED:
-            core.brake.release(grant.causes)
+            core.damping.release(grant.causes)
         core.claim(tables.granted_in_words(grant, core.plan),
                    (Sentence("%(peer)s released the virtual IPs and ended term %(term)s", peer=core.plan.peer_name,
                              term=grant.term),

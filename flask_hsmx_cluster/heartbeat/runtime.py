@@ -113,7 +113,7 @@ class NodeRuntime:
     codec: Codec
     requests: RequestSocket
     writer: StoreWriter
-    reigns: TermMemory
+    term_memory: TermMemory
     lease: AddressLease
     udp: dict[str, UdpPath]
     ethernet: dict[str, EthernetPath]
@@ -445,7 +445,7 @@ class NodeRuntime:
         """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
         try:
             asked = self.core.preference.asked
-            self.reigns.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
+            self.term_memory.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
         except OSError as error:
             self.writer.record("reign_not_remembered", "warning",
                                Sentence("The current term could not be saved: %(why)s", why=cause_of(error)),
@@ -453,7 +453,7 @@ class NodeRuntime:
 
     def _forget_term(self) -> None:
         try:
-            self.reigns.forget()
+            self.term_memory.forget()
         except OSError as error:
             self.writer.record("reign_not_forgotten", "warning",
                                Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -38,7 +39,7 @@ class EntryForm(RevisionForm):
         return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
 
 
-class EntryPage:
+class EntryPage(ABC):
     """The views of such a page. An instance serves one request.
 
     :param held: the agent's reply to ``settings``.
@@ -100,8 +101,8 @@ class EntryPage:
     def remove(self, name: str) -> Answer:
         return self.save_removal(lambda: self.entries.removed(self.settings, name))
 
-    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json:
-        raise NotImplementedError
+    @abstractmethod
+    def list_context(self, forms: Mapping[str, EntryForm], sent: EntryForm | None) -> Json: ...
 
     def edit_context(self, form: EntryForm, name: str) -> Json:
         return {"form": form, "name": name}

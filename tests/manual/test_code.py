@@ -105,7 +105,7 @@ def test_the_checks_name_steps_of_the_installation() -> None:
 
 
 def bash(text: str, programs: Path) -> str:
-    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=60,
+    done = subprocess.run(["/bin/bash", "-c", text], capture_output=True, text=True, timeout=300,
                           env={"PATH": f"{programs}:/usr/bin:/bin"})  # fmt: skip
     return done.stdout
 

@@ -181,7 +181,7 @@ def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) ->
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
     core.health.causes = set(mine)
     if not brake:
-        core.brake.moved(core.now, frozenset(mine))
+        core.damping.moved(core.now, frozenset(mine))
     core._drain()
     core.active.move_for_health()
     return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"

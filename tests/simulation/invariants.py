@@ -460,7 +460,7 @@ class Checks:
 
     def braked(self) -> bool:
         """Return whether a move for health has lately been made, so that the next one waits (rule 8)."""
-        return any(one.core and not one.core.brake.allows(one.core.now) for one in self.world.machines.values())
+        return any(one.core and not one.core.damping.allows(one.core.now) for one in self.world.machines.values())
 
     def stalled(self) -> bool:
         """Return whether a machine was seen to stand still within the hour, so that silence takes longer to prove."""

@@ -189,7 +189,7 @@ class Machine:
         lease = SimulatedLease(self, address)
         lease._held = kept
         anything: dict[str, Any] = {
-            "membership": self._membership(), "requests": self, "writer": self.writer, "reigns": self.reigns,
+            "membership": self._membership(), "requests": self, "writer": self.writer, "term_memory": self.reigns,
             "lease": lease, "udp": udp, "ethernet": ethernet,
             "watched": {"lan0": WatchedPort("lan0", DEVICE, self.mac, self.wire, frozenset({address}),  # type: ignore[arg-type]
                                             frozenset({address}))},

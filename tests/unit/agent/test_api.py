@@ -82,7 +82,7 @@ def test_a_new_virtual_ip_that_somebody_has_is_refused(world: World) -> None:
 
 def test_what_does_not_fit_the_other_gateway_is_refused_on_both(world: World) -> None:
     world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "backup0"]
-    with pytest.raises(ChecksFailed, match="no network port backup0"):
+    with pytest.raises(ChecksFailed, match="no interface backup0"):
         world.edited("A", boot_hold_s=7)
     assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
 
@@ -137,7 +137,7 @@ def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(
     world.cut = False
     world.b.service.on_peer_revision(3)
     for gateway in (world.a, world.b):
-        assert "10.20.0.100 is in none of B's own networks" in str(deliver(gateway))
+        assert "10.20.0.100 is not in a subnet that B has" in str(deliver(gateway))
         status = gateway.service.status()
         alarm = next(one for one in status["alarms"] if one["key"] == "settings_unfit")
         assert "10.20.0.100" in alarm["text"] and alarm["remedy"]
@@ -324,7 +324,7 @@ def test_status_has_the_documented_keys(world: World) -> None:
     status = world.a.service.status()
     assert set(status) == {
         "node", "peer", "cluster", "paths", "virtual_ips", "alarms", "readiness", "jobs", "counters", "pairing",
-        "data", "services", "pppoe", "files", "notify", "renewal", "arbiter",
+        "data", "services", "pppoe", "files", "notify", "renewal", "arbiter", "active", "next_step",
     }  # fmt: skip
     assert {"id", "name", "role", "firmware", "version", "protocol"} <= set(status["node"])
     assert status["peer"]["firmware"] == "5.3" and status["cluster"]["revision"] == 2

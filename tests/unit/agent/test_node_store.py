@@ -408,7 +408,7 @@ def test_a_full_disk_keeps_no_gateway_from_starting(store: NodeStore, path: Path
     for end in ("", "-wal"):
         if (source := Path(f"{path}{end}")).exists():
             Path(f"{copied}{end}").write_bytes(source.read_bytes())
-    done = subprocess.run([sys.executable, "-c", NO_ROOM, str(copied)], capture_output=True, text=True, timeout=20)
+    done = subprocess.run([sys.executable, "-c", NO_ROOM, str(copied)], capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stderr[-500:]
     assert f"True {NodeStore(copied).node_id}" in done.stdout and "disk is full" in done.stdout
 

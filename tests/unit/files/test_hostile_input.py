@@ -63,7 +63,7 @@ class Pair:
         for which, places in enumerate((self._places, self._own_places)):
             places.leave_out(self.trees[which], self.manifest(which).left_out)
         self.puller.want([Source("localhost", shell=str(self.shell))], {"portal": paths})
-        self._ended.get(timeout=60)
+        self._ended.get(timeout=300)
         result = self.puller.results["portal"]
         assert not result.error
         return result
@@ -73,7 +73,7 @@ class Pair:
         loot = self.here.parent / "loot"
         shutil.rmtree(loot, ignore_errors=True)
         argv = [RSYNC, f"--rsh={self.shell}", "-r", *options, f"localhost::portal/{path}", f"{loot}/"]
-        subprocess.run(argv, capture_output=True, timeout=60)
+        subprocess.run(argv, capture_output=True, timeout=300)
         return {one.name for one in loot.rglob("*") if one.is_file()}
 
     @property

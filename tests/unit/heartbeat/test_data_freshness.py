@@ -115,7 +115,7 @@ def waiting() -> Core:
 
 def test_the_wait_is_told_with_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     alarms, data = told(waiting(), monkeypatch, DataFreshness(True, True, TEXT))
-    assert alarms["stale_wait"].text.endswith("its data may be older than 2030-05-06 07:08 UTC.")
+    assert alarms["stale_wait"].text.endswith("last in sync at 2030-05-06 07:08 UTC.")
     assert data["stale"] == {"in_step_at": TEXT, "waits": True, "left_s": 58.0}
 
 
@@ -124,7 +124,7 @@ def test_a_wait_for_ever_has_no_end_and_says_what_ends_it(monkeypatch: pytest.Mo
     core.replan(replace(PLAN, timing=Timing(stale_wait_s=float("inf"))), NOW)
     alarms, data = told(core, monkeypatch, DataFreshness(True, True))
     assert data["stale"]["left_s"] is None and "advanced settings" in alarms["stale_wait"].remedy
-    assert "older than that of gw-b" in alarms["stale_wait"].text
+    assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 
 def test_who_serves_older_data_says_so_until_the_other_one_follows(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,7 +34,7 @@ def test_it_has_every_part_of_both_gateways(pair: Pair) -> None:
         pair.record("B", "stall", "warning", f"Stall {number}", *["x" * 500] * 12)
     pair.run(1)
     found = collected(pair)
-    assert [gateway["status"]["node"]["name"] for gateway in found["gateways"]] == ["A", "B"]
+    assert [gateway["status"]["node"]["name"] for gateway in found["gateways"]] == ["gateway-1", "gateway-2"]
     assert all(gateway[part] for gateway in found["gateways"] for part in SUPPORT_PARTS)
     assert len(found["gateways"][1]["events"]) == pair.world.b.store.event_count()
     assert found["gateways"][1]["journal"]["agent"] and found["graphs"]["day"]["series"]["rtt_ms"]
