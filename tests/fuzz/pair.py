@@ -32,6 +32,8 @@ from tests.unit.replication.test_quarantine_admin import Link
 from .target import Broken
 
 NEWS = Notice("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
+#: The tables of the event log.
+EVENTS = ("event", "event_evidence", "event_sentences", "event_users", "sqlite_sequence")
 ADDRESS_OF = {"A": "10.9.0.1", "B": "10.9.0.2"}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 _SHOWN = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable": [], "unreadable_count": 0}
@@ -262,10 +264,10 @@ def _jobs(service: Any) -> list[Any]:
     own, other = service._cluster.node_id, service._rpc.peer().node_id
     ask = service._rpc.ask
 
-    def edit() -> None:
+    def edit(**how: Any) -> None:
         held = service.settings()
         held["settings"]["advanced"]["heartbeat_ms"] += 50
-        service.propose(held["settings"], held["revision"])
+        service.propose(held["settings"], held["revision"], **how)
 
     def sync() -> None:
         revisions._peer_differs = True
@@ -291,6 +293,9 @@ def _jobs(service: Any) -> list[Any]:
         lambda: service.sweep("discard", upto=2, node=other), lambda: service.sweep_stop(other),
         lambda: service.aside(other), lambda: service.aside_delete("hsmx_cluster_aside", other),
         lambda: service.quarantine_value(1, "new_row", "code", 0, other), service.verify, service.verified,
+        service._history._copy, lambda: ask("support", part="versions"), lambda: ask("active"),
+        lambda: service.rehearsal_allow("monday", "04:00", "UTC"), lambda: ask("rehearsal_look"),
+        lambda: edit(confirm_within_s=60), service.confirm_settings,
         lambda: ask("joined", digest="0" * 64), lambda: ask("hello"), lambda: ask("left"),
         lambda: ask("abort", digest=own), lambda: ask("failover"),
     ]  # fmt: skip

@@ -94,7 +94,8 @@ class FakeHeartbeat:
         peer = self.membership.settings.peer_of(self.membership.node_id) if self.membership else None
         return {
             "node": {"role": self.role, "maintenance_left_s": None, "name": f"gateway-{self.number}", "since_s": 0.0,
-                     "id": self.membership.node_id if self.membership else "", "why": "", "phase": "following"},
+                     "id": self.membership.node_id if self.membership else "", "why": "", "phase": "following",
+                     "term": 1},
             "peer": {"id": peer.node_id, "name": peer.name, "role": "unknown", "revision": self.revision_of_peer}
             if peer else None,
             "paths": [{"name": kind, "kind": kind, "state": state, "port": f"{kind}0", "local": "", "remote": ""}

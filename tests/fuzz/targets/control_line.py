@@ -15,7 +15,7 @@ from flask_hsmx_cluster.control import MAX_LINE, VERBS
 from flask_hsmx_cluster.errors import ClusterError
 from tests.unit.gateways import ENDS_OF_B
 
-from ..pair import FuzzPair
+from ..pair import EVENTS, FuzzPair
 from ..target import Broken, Target, line
 
 _SAMPLES: dict[str, Any] = {
@@ -24,7 +24,8 @@ _SAMPLES: dict[str, Any] = {
     "kind": "certificate", "tree": "portal", "after": 0, "node": "@B", "table": "public.voucher", "state": "kept",
     "batch": "0" * 32, "whole": False, "row_id": 1, "which": "key", "column": "id", "offset": 0, "ids": [1],
     "overwrite": True, "seen": "", "action": "discard", "upto": 2, "keep": "mine", "message": "SFNNcw==",
-    "by": "night manager", "within_s": 15,
+    "by": "night manager", "within_s": 15, "span": "day", "id": "", "part": "versions", "peer": False, "revision": 2,
+    "confirm_within_s": 60, "dry_run": False, "fail_back": True, "day": "monday", "time": "04:00", "zone": "UTC",
 }  # fmt: skip
 
 
@@ -68,7 +69,7 @@ class Fuzzed(Target):
 
     def state(self) -> Hashable:
         # A change that the other gateway refuses is prepared and dropped, and what was drawn meanwhile is recorded.
-        return self._of.stored("peer", "event", "event_evidence", "sqlite_sequence", "pairing")
+        return self._of.stored("peer", *EVENTS, "pairing")
 
     def check_bounds(self) -> None:
         self._of.check_bounds()

@@ -10,10 +10,10 @@ from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.peer import join
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 
-from ..pair import FuzzPair
+from ..pair import EVENTS, FuzzPair
 from ..target import Broken, Target, line
 
-_NOTED = ("event", "event_evidence", "sqlite_sequence")
+_NOTED = EVENTS
 
 
 class Fuzzed(Target):

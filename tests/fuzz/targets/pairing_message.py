@@ -9,7 +9,7 @@ from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.pairing import MAX_SESSIONS
 from tests.unit.gateways import settings_of_one
 
-from ..pair import FuzzPair
+from ..pair import EVENTS, FuzzPair
 from ..target import Broken, Target
 
 
@@ -42,7 +42,7 @@ class Fuzzed(Target):
 
     def state(self) -> Hashable:
         # The first wrong code is recorded: that much may change.
-        return self._of.stored("event", "event_evidence", "sqlite_sequence")
+        return self._of.stored(*EVENTS)
 
     def check_bounds(self) -> None:
         offerer = self._of.world.a.service._creator._offerer

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.peer import pairing
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
 
-from ..pair import FuzzPair
+from ..pair import EVENTS, FuzzPair
 from ..target import Broken, Target, line
 
 
@@ -72,7 +72,7 @@ class Fuzzed(Target):
         return bool(json.loads(answer)["ok"])
 
     def state(self) -> Hashable:
-        return self._of.stored("pairing", "event", "event_evidence", "sqlite_sequence")
+        return self._of.stored("pairing", *EVENTS)
 
     def check_bounds(self) -> None:
         self._of.check_bounds()

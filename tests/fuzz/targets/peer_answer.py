@@ -10,7 +10,7 @@ from flask_hsmx_cluster.control import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 
-from ..pair import FuzzPair, conversation
+from ..pair import EVENTS, FuzzPair, conversation
 from ..target import Broken, Target, line
 
 
@@ -83,7 +83,7 @@ class Fuzzed(Target):
         return not refused
 
     def state(self) -> Hashable:
-        return self._of.stored("peer", "event", "event_evidence", "sqlite_sequence")
+        return self._of.stored("peer", *EVENTS)
 
     def check_bounds(self) -> None:
         self._of.check_bounds()

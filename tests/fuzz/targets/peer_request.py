@@ -8,11 +8,11 @@ from typing import Any
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
 
-from ..pair import FuzzPair, conversation
+from ..pair import EVENTS, FuzzPair, conversation
 from ..target import Broken, Target, line
 
 #: Its facts are noted whatever it asks for, and some refusals are recorded.
-_NOTED = ("peer", "event", "event_evidence", "sqlite_sequence")
+_NOTED = ("peer", *EVENTS)
 
 
 class Fuzzed(Target):
