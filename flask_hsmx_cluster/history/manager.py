@@ -120,8 +120,8 @@ class HistoryManager(Manager):
         found = [one for one in timeline.incidents(timeline.in_order(heads)) if since <= one.lead.at < until]
         marks = timeline.marks(found, until - since)
         earlier = [one for one in reversed(found) if one.at * 1000 < before]
-        failovers = [one for one in found if one.moves]
-        shown = [*earlier[:limit], *failovers[-1:], *(one for one, _ in marks)]
+        last = next((one.last_move() for one in reversed(found) if one.moves), None)
+        shown = [*earlier[:limit], *([last] if last else []), *(one for one, _ in marks)]
         bodies = self.archive.bodies({event for one in shown for event in one.telling})
         records = [*(self._record(node, heads) for node, _ in gateways), Record((), (), 0.0)]
         return {
@@ -130,7 +130,7 @@ class HistoryManager(Manager):
                        "periods": timeline.lane(records[index], records[1 - index], since, until)}
                       for index, (node, name) in enumerate(gateways)],
             "marks": [{**one.summary(bodies), "more": more} for one, more in marks],
-            "last_failover": failovers[-1].summary(bodies) if failovers else None,
+            "last_failover": last.summary(bodies) if last else None,
             "incidents": [one.summary(bodies) for one in earlier[:limit]], "total": len(found),
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }  # fmt: skip

@@ -145,6 +145,11 @@ class Incident:
         """The events whose texts :meth:`summary` needs."""
         return [self.lead, *self.moves[:30]]
 
+    def last_move(self) -> Incident:
+        """Return the incident with its last takeover alone: the reason for an earlier one no longer holds."""
+        last = max((index for index, event in enumerate(self.moves) if event.kind == "active"), default=0)
+        return Incident(self.events, self.moves[last:])
+
     def summary(self, bodies: Mapping[Head, Json]) -> Json:
         """Return the incident as the verb ``history`` lists it."""
         lead = bodies.get(self.lead, {})

@@ -233,3 +233,15 @@ def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> 
         ("a", 48), ("a", 49), ("c", 38), ("c", 39), ("d", 58), ("d", 59)]
     assert [sample.id for sample in file.samples_after("a", 0, 100)] == [45, 46, 47, 48, 49]
     assert file.path.stat().st_mode & 0o777 == 0o600
+
+
+def test_the_last_failover_is_the_last_move_of_its_incident(pair: Pair) -> None:
+    pair.run(2)
+    pair.power_off_a()
+    pair.power_on_a()
+    pair.record("A", "active", "info", "Became active in term 3: an operator requested a failover")
+    pair.run(2)
+    history = pair.ask("A", "history")
+    (incident,) = [one for one in history["incidents"] if one["failover"]]
+    assert (incident["node"], incident["takeovers"]) == ("B", 2)
+    assert (history["last_failover"]["node"], history["last_failover"]["id"]) == ("A", incident["id"])
