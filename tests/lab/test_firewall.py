@@ -177,7 +177,7 @@ def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
         seen = {gateway.name: closed(gateway) for gateway in pair.gateways}
     finally:
         pair.b.namespace.run("nft", "delete", "table", "inet", "shut")
-    expected = ["Gateway A does not reach Gateway B at 10.99.0.2, TCP port 5432 (the database), over the sync link: "
+    expected = ["Gateway A cannot reach Gateway B at 10.99.0.2, TCP port 5432 (database), over the sync link: "
                 "connection refused."]  # fmt: skip
     assert seen == {"a": expected, "b": expected}
 
