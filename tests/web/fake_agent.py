@@ -232,12 +232,22 @@ class FakeAgent(RehearsalVerbs):
             "table": "off",
         }
 
-    def verb_propose(self, settings: Json, base_revision: int) -> Json:
+    def verb_propose(self, settings: Json, base_revision: int, **_how: Any) -> Json:
         if base_revision != self.revision:
             raise RequestRefused(f"Revision {self.revision} is in force, not {base_revision}.", "Look at it first.")
         self._check(settings)
         self.settings, self.revision = settings, self.revision + 1
         return {"revision": self.revision, "delivered": self.delivered, "unprobed": self.unprobed}
+
+    def verb_restore_revision(self, revision: int, **_how: Any) -> Json:
+        self.revision += 1
+        return self.verb_confirm_settings()
+
+    def verb_revert_settings(self, revision: int | None = None) -> Json:
+        return self.verb_restore_revision(self.revision - 1)
+
+    def verb_confirm_settings(self, revision: int | None = None) -> Json:
+        return {"revision": self.revision, "delivered": self.delivered, "unprobed": []}
 
     def verb_create(self, settings: Json) -> Json:
         if self.settings is not None:

@@ -101,7 +101,7 @@ def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pai
     assert viewer.get(f"{PREFIX}/{path}").status_code == 403
     response = client.get(f"{PREFIX}/{path}")
     assert response.headers["Content-Disposition"].startswith("attachment; filename=cluster-support-")
-    assert [gateway["status"]["node"]["name"] for gateway in response.json["gateways"]] == ["B", "A"]
+    assert [one["status"]["node"]["name"] for one in response.json["gateways"]] == ["gateway-2", "gateway-1"]
 
 
 def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path) -> None:

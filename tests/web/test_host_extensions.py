@@ -161,7 +161,7 @@ def test_talisman(embed: Any, formed: FakeAgent) -> None:
     assert answers_the_peer(app)
     assert app.test_client().get(f"{PREFIX}/").status_code == 302
     page = app.test_client().get(f"https://localhost{PREFIX}/")
-    (nonce,) = re.findall('<script .* nonce="(.+?)"', page.text)
+    (nonce,) = {re.search('nonce="(.+?)"', tag)[1] for tag in re.findall("<script .*?>", page.text)}
     assert f"'nonce-{nonce}'" in page.headers["Content-Security-Policy"]
 
 

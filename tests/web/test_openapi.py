@@ -138,6 +138,7 @@ def test_answers_of_a_whole_life_are_as_it_says(client: Any, agent: FakeAgent, d
         ("failover", {}), ("failover", {}), ("maintenance", {"on": True}), ("maintenance", {"on": False}),
         ("renewal/begin", {"kind": "certificate"}), ("renewal/look", {}), ("renewal/end", {}),
         ("rehearsal/allow", {"day": "tuesday", "time": "04:00", "zone": "UTC"}), ("rehearsal/disallow", {}),
+        ("revisions/restore", {"revision": 1}), ("settings/revert", {}), ("settings/confirm", {}),
         ("rehearsal/begin", {}), ("rehearsal/stop", {}), ("rehearsal/dismiss", {}),
         ("data/verify", {}), ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
         ("data/quarantine/sweep-stop", {}), ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),

@@ -35,4 +35,4 @@ def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
     assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
     wanted["aliases"][1]["port"] = "back0"
     (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
-    assert finding["field"] == "aliases.1.address" and "Two ports" in finding["text"]
+    assert finding["field"] == "aliases.1.address" and "Two interfaces" in finding["text"]

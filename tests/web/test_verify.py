@@ -88,7 +88,7 @@ def test_it_says_what_it_does_and_wants_a_tick(client: Any, bereft: FakeAgent) -
     for line in words.replace_plan(bereft.verb_status()):
         assert line in page
     answer = client.post(PREFIX + "/replace")
-    assert answer.status_code == 422 and "Tick this if it is gone for good." in answer.text
+    assert answer.status_code == 422 and "Tick this if the other gateway will not come back." in answer.text
     assert ("replace", {}) not in bereft.calls
 
 

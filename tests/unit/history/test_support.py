@@ -38,7 +38,7 @@ def test_it_has_every_part_of_both_gateways(pair: Pair) -> None:
     assert all(gateway[part] for gateway in found["gateways"] for part in SUPPORT_PARTS)
     assert len(found["gateways"][1]["events"]) == pair.world.b.store.event_count()
     assert found["gateways"][1]["journal"]["agent"] and found["graphs"]["day"]["series"]["rtt_ms"]
-    assert missing(found) == {("A", "systemd journal"), ("B", "systemd journal")}
+    assert missing(found) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
 
 @pytest.mark.parametrize("dead", [True, False])
