@@ -60,7 +60,7 @@ def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: F
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["services"]
     assert text in unescape(re.sub("<.*?>", "", part)) and f"hsmx-message hsmx-{kind}" in part
     assert "<ended>" not in part
-    assert text in unescape(client.get(PREFIX + "/").text)
+    assert text in unescape(re.sub("<.*?>", "", client.get(PREFIX + "/").text))
     assert text in app.test_cli_runner().invoke(args=["cluster", "services"]).output
     assert "Services: " in app.test_cli_runner().invoke(args=["cluster", "status"]).output
 
