@@ -83,7 +83,7 @@ TEMPLATE_NAMES: dict[str, Any] = {"_": gettext} | {
 
 
 def _translator() -> Translator:
-    if not has_request_context() or "/api/" in str(request.url_rule):
+    if not has_request_context() or (request.endpoint or "").rpartition(".")[2].startswith("api_"):
         return Translator()
     if "babel" in current_app.extensions:
         from flask_babel import get_domain, get_locale

@@ -39,6 +39,13 @@ def test_flask_babel_goes_before_the_setting(make_app, formed, asked, shown):
     assert f'<html lang="{shown}"' in app.test_client().get(f"{PREFIX}/", headers={"X-Language": asked}).text
 
 
+def test_pages_below_a_prefix_named_api_are_translated(make_app, formed):
+    app = make_app(HSMX_CLUSTER_LANGUAGE="de", HSMX_CLUSTER_URL_PREFIX="/api/cluster")
+    assert '<html lang="de"' in app.test_client().get("/api/cluster/").text
+    rest = [rule.endpoint for rule in app.url_map.iter_rules() if rule.rule.startswith("/api/cluster/api/")]
+    assert rest and all(endpoint.startswith("hsmx_cluster.api_") for endpoint in rest), "these stay English"
+
+
 def test_an_unknown_language_is_refused_by_name(make_app):
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_LANGUAGE"):
         make_app(HSMX_CLUSTER_LANGUAGE="deutsch")
