@@ -39,6 +39,7 @@ class _Lane:
         self.setup: Mapping[str, Any] = {}
         self._pool = ThreadPoolExecutor(1, thread_name_prefix=participant.name)
         self._last: Future[None] | None = None
+        self._aborts: list[threading.Thread] = []
 
     @property
     def busy(self) -> bool:
@@ -47,6 +48,17 @@ class _Lane:
     def begin(self, work: Callable[[], None]) -> Future[None]:
         self._last = self._pool.submit(work)
         return self._last
+
+    def abort(self, stop: Callable[[], None]) -> threading.Thread:
+        """Run ``stop`` beside the step that is under way."""
+        thread = threading.Thread(target=stop, daemon=True)
+        thread.start()
+        self._aborts = [*(other for other in self._aborts if other.is_alive()), thread]
+        return thread
+
+    def await_aborts(self) -> None:
+        for thread in self._aborts:
+            thread.join(MAX_AFTER_S)
 
 
 class Orchestrator:
@@ -110,9 +122,7 @@ class Orchestrator:
                 # The next request counts as a change, even if it repeats the last.
                 self._wanted, self._at = (Stage.PASSIVE, 0), None
                 self._changed.notify_all()
-            stopping = [threading.Thread(target=self._stop, args=(lane,), daemon=True) for lane in self._lanes]
-            for thread in stopping:
-                thread.start()
+                stopping = [lane.abort(partial(self._stop, lane)) for lane in self._lanes]
             deadline = boot_time_s() + MAX_STOP_S
             for thread in stopping:
                 thread.join(max(0.0, deadline - boot_time_s()))
@@ -225,6 +235,8 @@ class Orchestrator:
         participant = lane.participant
 
         def work() -> None:
+            if stage.upwards:
+                lane.await_aborts()  # a late one would stop what this step starts, for the whole term
             if stage.upwards != self._wanted[0].upwards:
                 return  # the participant was busy until the role went another way
             try:
@@ -238,9 +250,10 @@ class Orchestrator:
 
     def _free_lanes(self) -> None:
         """On losing the role, abort participants that are still busy with an earlier step."""
-        for lane in self._lanes:
-            if lane.busy:
-                threading.Thread(target=self._stop, args=(lane,), daemon=True).start()
+        with self._changed:
+            for lane in self._lanes:
+                if lane.busy:
+                    lane.abort(partial(self._stop, lane))
 
     def _stop(self, lane: _Lane) -> None:
         try:

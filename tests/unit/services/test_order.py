@@ -237,3 +237,24 @@ def test_a_hook_that_hangs_keeps_no_service_running_and_nobody_from_looking_afte
         pass
     assert looked.acquire(timeout=10) and (Stage.PASSIVE, 2) not in reached
     hook.freed.set()
+
+
+def test_a_stop_that_runs_late_does_not_end_what_the_next_term_has_started() -> None:
+    steps: list[str] = []
+    may_stop = threading.Event()
+
+    class Starved(Recorder):
+        def stop_now(self) -> None:
+            may_stop.wait(60)
+            steps.append("stopped")
+
+    conductor = Orchestrator([Starved("dhcp", steps)], lambda *_: None, lambda *_: None)
+    conductor.want(Stage.ACTIVE, 1)
+    assert within(2, lambda: "dhcp active" in steps)
+    steps.clear()
+    assert conductor.stop_now()
+    conductor.want(Stage.ACTIVE, 1)
+    time.sleep(0.2)
+    may_stop.set()
+    assert within(2, lambda: {"stopped", "dhcp active"} <= set(steps))
+    assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]

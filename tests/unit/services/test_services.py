@@ -339,8 +339,7 @@ def test_a_silent_agent_is_as_good_as_dead(link: ServicesProcess, tmp_path: Path
     assert within(20, lambda: not processes(f"{tmp_path}:x"))
     assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
     link.ask("configure", setup=setup)
-    hand.pet(boot_time_s())
-    assert within(20, lambda: processes(f"{tmp_path}:x")), "it has only stood still"
+    assert within(20, lambda: hand.pet(boot_time_s()) or processes(f"{tmp_path}:x")), "it has only stood still"
 
 
 def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
