@@ -311,7 +311,7 @@ class Active:
         core = self.core
         if core.role is not Role.ACTIVE:
             core.do(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
-        elif not core.peer_fresh():
+        elif not core.peer_up():  # a late heartbeat is no reason to refuse: the offer has its own timeout
             core.do(HandoverEnded(False,
                                   Sentence("%(peer)s does not answer",
                                            peer=core.plan.peer_name or Sentence("The other gateway")),

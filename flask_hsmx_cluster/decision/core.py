@@ -502,6 +502,11 @@ class Core:
         """Return whether the peer was heard on any path within the time that starts a suspicion."""
         return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
 
+    def peer_up(self) -> bool:
+        """Return whether the peer is shown as reachable, although a heartbeat may be late."""
+        recent = self.peer_at is not None and self.now - self.peer_at <= self.plan.timing.path_down_s
+        return recent and not self.peer_lost
+
     def peer_mac(self, name: str) -> bytes:
         """Return the peer's MAC on a port: as it signed it, or as it was last known; b"" if never."""
         index = self.plan.ports.index(name)

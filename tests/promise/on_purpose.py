@@ -32,7 +32,7 @@ def an_active(there: bool, under_way: bool) -> Core:
 
 def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: HandoverReason) -> str:
     core = an_active(there, under_way) if role is Role.ACTIVE else passive()
-    now = core.now + (0.0 if heard else 1.0)
+    now = core.now + (0.0 if heard else 1.5)
     if reached != "yes":
         core.ports["lan0"].peer_heard_at, core.ports["lan0"].neighbour_at = now - 5, now
     if reached == "neither":

@@ -271,6 +271,18 @@ def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer
     assert core.role is Role.PASSIVE
 
 
+@pytest.mark.parametrize(("silent_s", "then_active"), [(0.1, "b"), (5.0, "a")])
+def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: float, then_active: str) -> None:
+    world.freeze("b")
+    world.run(0.3)
+    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world.run(silent_s)
+    world.thaw("b")
+    world.run(2)
+    assert active(world) == [then_active] and world.both == 0
+    assert [ended.ok for ended in world.machines["a"].handovers] == [then_active == "b"]
+
+
 @pytest.mark.parametrize("how", ["late", "both_active"])
 def test_a_hand_over_that_is_cut_short_is_told(world: World, how: str) -> None:
     machine = world.machines["a"]
