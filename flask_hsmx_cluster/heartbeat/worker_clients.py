@@ -55,9 +55,11 @@ class DatabaseClient:
         return self._link.fileno() if self._link else None
 
     def promote(self, term: Term, lease_s: float) -> bool:
-        """Ask for the write lease; False if the worker is not running."""
+        """Ask for the write lease, then for the commit mode; False if the worker is not running."""
         self._term = term
-        return self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        sent = self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        self._send("is_synchronous", term=term.counter)
+        return sent
 
     def renew(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease with the address lease. A missing one is granted again."""
@@ -97,11 +99,13 @@ class DatabaseClient:
         text = "" if ok else str(message["error"]["message"])
         self._log_result(str(message["verb"]), text)
         match message["verb"]:
-            case "promote" | "renew" if message["term"] != self._term.counter:
+            case "promote" | "renew" | "is_synchronous" if message["term"] != self._term.counter:
                 return []  # it belongs to an earlier term
             case "promote":
                 self._granted = self._term if ok else self._granted
-                return [events.DataPromoted(self._term, ok, text), *_synchronous(result)]
+                return [events.DataPromoted(self._term, ok, text)]
+            case "is_synchronous" if self._granted == self._term:
+                return _synchronous(result)
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
                 self._granted = self._term  # includes a lease kept over a restart
                 return [events.DataPromoted(self._term, True), *_synchronous(result)]

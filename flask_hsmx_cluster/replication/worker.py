@@ -288,7 +288,11 @@ class Replicator:
                 self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
                 raise
             self._applied, self._given_up, self._read_only = {}, False, []
-        return {"term": term, "lsn": fork.lsn, "synchronous": commit_mode.name(connection) == SUBSCRIPTION}
+        return {"term": term, "lsn": fork.lsn}
+
+    def is_synchronous(self, term: int) -> dict[str, Any]:
+        """Return the commit mode. PostgreSQL parses its configuration for that, so a promotion does not wait for it."""
+        return {"term": term, "synchronous": commit_mode.name(self.connection()) == SUBSCRIPTION}
 
     def _warm_up(self, sequences: Sequences) -> None:
         """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
@@ -304,7 +308,7 @@ class Replicator:
             promotion.warm_up_handover(self.connection())
             return {"renewed": True}
         self._number()  # before any write, so that the peer can detect a restored server
-        return {"renewed": False, **self.promote(term, until_s)}
+        return {"renewed": False, **self.promote(term, until_s), **self.is_synchronous(term)}
 
     def keep(self, term: int, until_s: float) -> dict[str, Any]:
         """Extend an existing write lease to cover a restart of the agent and this process."""
@@ -476,7 +480,7 @@ def verbs(replicator: Replicator) -> dict[str, Callable[..., dict[str, Any]]]:
         replicator.renew_secrets, replicator.check, replicator.promote, replicator.renew, replicator.keep,
         replicator.confirm, replicator.demote, replicator.set_synchronous, replicator.tend_active,
         replicator.tend_passive, replicator.reach, replicator.fork, replicator.look, replicator.follow,
-        replicator.verify,
+        replicator.verify, replicator.is_synchronous,
     )  # fmt: skip
     return {
         **{method.__name__: method for method in same_name},

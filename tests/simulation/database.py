@@ -71,7 +71,7 @@ class Database:
             if self.term == arguments["term"] and self.takes_writes():
                 self.until_s = arguments["until_s"]
                 return True
-        else:
+        elif verb in WORDS:
             self.log.append(WORDS[verb])
         result, ok = getattr(self, f"_{verb}")(**arguments)
         if result is not None and not self.silent:
@@ -102,12 +102,15 @@ class Database:
             self.follows = self.rejoins_at = None
             if self.machine.world.replication is not None:
                 self.machine.world.replication.promoted(self)
-        return ({"synchronous": self.synchronous} if self.machine.world.replication else {}), ok
+        return {}, ok
+
+    def _is_synchronous(self, term: int) -> tuple[dict[str, Any], bool]:
+        return ({"synchronous": self.synchronous} if self.machine.world.replication else {}), not self.broken
 
     def _renew(self, term: int, until_s: float) -> tuple[dict[str, Any], bool]:
         self.log.append("PromoteData")
-        result, ok = self._promote(term, until_s)
-        return {"renewed": False, **result}, ok
+        _, ok = self._promote(term, until_s)
+        return {"renewed": False, **self._is_synchronous(term)[0]}, ok
 
     def _keep(self, term: int, until_s: float) -> tuple[dict[str, Any], bool]:
         kept = not (self.broken or self.silent) and self.term == term and self.takes_writes()

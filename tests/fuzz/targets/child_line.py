@@ -49,7 +49,8 @@ class Fuzzed(Target):
         return [
             line(one) for one in (
                 {"event": "follower", "streaming": True, "caught_up": True},
-                {"id": 1, "verb": "promote", "term": 0, "ok": True, "result": {"synchronous": True}},
+                {"id": 1, "verb": "promote", "term": 0, "ok": True, "result": {}},
+                {"id": 1, "verb": "is_synchronous", "term": 0, "ok": True, "result": {"synchronous": True}},
                 {"id": 1, "verb": "renew", "term": 0, "ok": True, "result": {"renewed": False}},
                 {"id": 1, "verb": "renew", "term": 0, "ok": False, "error": error},
                 {"id": 1, "verb": "yield", "ok": True, "result": {"confirmed": True}},

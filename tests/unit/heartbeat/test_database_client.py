@@ -40,7 +40,8 @@ def hand() -> tuple[DatabaseClient, Link]:
 def test_an_answer_is_of_the_reign_that_asked() -> None:
     database, link = hand()
     database.promote(FIRST, 2.0)
-    link.answer("promote", FIRST, {"term": 7, "synchronous": False})
+    link.answer("promote", FIRST, {"term": 7})
+    link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": False})
     assert database.receive() == [events.DataPromoted(FIRST, True), events.SynchronousSet(False)]
 
 
@@ -49,7 +50,8 @@ def test_an_answer_that_comes_in_a_later_reign_says_nothing_of_it() -> None:
     database.promote(FIRST, 2.0)
     database.demote()
     database.promote(SECOND, 2.0)
-    link.answer("promote", FIRST, {"term": 7, "synchronous": True})
+    link.answer("promote", FIRST, {"term": 7})
+    link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": True})
     link.answer("renew", FIRST, {"renewed": False, "term": 7, "synchronous": True})
     link.answer("demote", None, {})
     assert database.receive() == []
