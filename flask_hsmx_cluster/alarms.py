@@ -52,6 +52,8 @@ class AlarmRegistry:
     def update(self, alarms: Iterable[Alarm], now: float) -> None:
         """Raise these alarms and clear all others. An alarm keeps its age when its other fields change."""
         present = {getattr(alarm, self._unique): alarm for alarm in alarms}
+        if not present and not self._raised:
+            return
         with self._lock:
             before = self._raised
             kept = {key: (present[key], since) for key, (_, since) in before.items() if key in present}

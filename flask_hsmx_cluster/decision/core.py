@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 
 from ..sentence import Sentence
 from . import events, tables
@@ -48,8 +47,6 @@ SPREAD_PATHS = 4
 CLONE_HEARD_S = 5.0
 #: Retry interval of a claim when the term counter is exhausted, s.
 CLAIM_AGAIN_S = 60.0
-#: Reports rarely change, and a frozen dataclass is slow to build.
-_port_report = lru_cache(maxsize=64)(PortReport)
 
 
 @dataclass
@@ -207,9 +204,9 @@ class Core:
             self.active.renew_before_beat()
             self._beats += 1
             self.do(Send(MessageType.BEAT, self._beat_paths()))
-        self.takeover.check_database_timeout()
+        if self.now >= self.takeover.timeout_at:
+            self.takeover.timed_out()
         self.data.step()
-        self.takeover.check_services_timeout()
         if self.now >= self.restart.timeout_at:
             self.restart.data_kept(events.DataKept(False))
         if self.active.handover:
@@ -289,7 +286,7 @@ class Core:
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
             ports=tuple(
-                _port_report(
+                PortReport(
                     mac=facts[name].mac if name in facts else bytes(6),
                     replies=name in facts and facts[name].replies,
                     mute=name in facts and facts[name].mute,

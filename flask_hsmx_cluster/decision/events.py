@@ -1,4 +1,4 @@
-"""The decision core's inputs (events) and outputs (effects)."""
+"""The decision core's inputs (events) and outputs (effects). None is changed, but frozen ones are slow to build."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Severity = Literal["info", "warning", "critical"]
 # Events ------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Heard:
     """An authenticated, fresh message of the peer."""
 
@@ -27,7 +27,7 @@ class Heard:
     echo_at: float | None = None
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Carrier:
     """A port's carrier, at the start and at each change."""
 
@@ -35,7 +35,7 @@ class Carrier:
     up: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class AddressSeen:
     """Somebody else used a virtual IP as its own on a port: an ARP or neighbour-discovery frame."""
 
@@ -44,7 +44,7 @@ class AddressSeen:
     address: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class StrangerSeen:
     """A frame of neither gateway was heard on a virtual-IP port."""
 
@@ -52,21 +52,21 @@ class StrangerSeen:
     mac: bytes
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class CloneHeard:
     """Another machine with this gateway's own identity is alive: it has just answered our challenge on a path."""
 
     path: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class NotAsked:
     """:class:`ProbeAddresses` could not be sent on a port: its frames are not built yet, or its queue is full."""
 
     port: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class HealthReport:
     """A check's present result. Recomputed each time, never accumulated."""
 
@@ -74,7 +74,7 @@ class HealthReport:
     bad: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Renewed:
     """The kernel confirmed the lease; ``at`` is the boot time read after its acknowledgement, s.
 
@@ -85,21 +85,21 @@ class Renewed:
     extended: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Refused:
     """The kernel took none of the addresses that were claimed."""
 
     reason: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class FailoverRequested:
     """The active is asked to hand over."""
 
     motive: HandoverReason
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class TakeOverRequested:
     """An operator ends a hold or a wait of the passive gateway: it is to claim, whatever the peer does.
 
@@ -109,40 +109,40 @@ class TakeOverRequested:
     by: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class RestartRequested:
     """This agent is to be restarted; the addresses stay leased, and the new one has ``within_s`` to come up."""
 
     within_s: float
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ReturnBlocked:
     """An external reason that blocks failback; "" if there is none."""
 
     why: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class SettingsExpected:
     """The peer is about to have other settings in force, perhaps before it can say so."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class MaintenanceSet:
     """An operator (or the end of its time) switched maintenance."""
 
     on: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class TermsReserved:
     """Counters up to and including ``upto`` are on disk."""
 
     upto: int
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class DataPromoted:
     """The database answers :class:`PromoteData`."""
 
@@ -151,14 +151,14 @@ class DataPromoted:
     text: str = ""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class DataKept:
     """The database answers :class:`KeepData`."""
 
     ok: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class DataYielded:
     """The database answers :class:`YieldData`; not ok: it is unsure whether the peer has everything."""
 
@@ -166,7 +166,7 @@ class DataYielded:
     text: str = ""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class FollowerSeen:
     """How the passive gateway's database follows.
 
@@ -178,14 +178,14 @@ class FollowerSeen:
     caught_up: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class SynchronousSet:
     """The database answers :class:`SetSynchronous`; None: it refused."""
 
     on: bool | None
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ServicesReady:
     """The services worker answers :class:`PrepareServices`, or (``retired``) to :class:`RetireServices`."""
 
@@ -193,7 +193,7 @@ class ServicesReady:
     retired: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ArbiterAnswered:
     """The arbiter answers :class:`AskArbiter`, or does not.
 
@@ -236,7 +236,7 @@ Event = (
 # Effects, to be carried out in their order ----------------------------------------------------------------
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Send:
     """Send a message on some paths, or on all (``paths`` empty)."""
 
@@ -245,12 +245,12 @@ class Send:
     motive: HandoverReason = HandoverReason.REQUEST
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ProbeAddresses:
     """Ask on the wire who holds the virtual IPs, on every port; :class:`NotAsked` where that is impossible."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Claim:
     """Take the addresses with a full lease, all in one batch, and announce them.
 
@@ -261,24 +261,24 @@ class Claim:
     released: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Release:
     """Delete the addresses, at once."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Renew:
     """Extend the lease of all addresses; answered by :class:`Renewed`."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Extend:
     """Lease all addresses for ``lease_s``: this agent is about to be restarted; answered by :class:`Renewed`."""
 
     lease_s: float
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Announce:
     """Send gratuitous ARP and unsolicited neighbour advertisements for all addresses.
 
@@ -289,21 +289,21 @@ class Announce:
     again: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ReserveTerms:
     """Write to disk that counters up to ``upto`` are this run's; answered by :class:`TermsReserved`."""
 
     upto: int
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class PromoteData:
     """Make the database writable; answered by :class:`DataPromoted`."""
 
     term: Term
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class KeepData:
     """Let the database take writes for ``lease_s`` without a renewal; answered by :class:`DataKept`."""
 
@@ -311,31 +311,31 @@ class KeepData:
     lease_s: float
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class YieldData:
     """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class DemoteData:
     """Make the database read-only, whatever becomes of transactions that are under way."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class SetSynchronous:
     """Let commits wait for the peer, or no longer; answered by :class:`SynchronousSet`."""
 
     on: bool
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class PrepareServices:
     """Run the services and hooks that precede the addresses; answered by :class:`ServicesReady`."""
 
     term: Term
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class RetireServices:
     """Stop the active-only services before a handover; answered by :class:`ServicesReady`.
 
@@ -345,24 +345,24 @@ class RetireServices:
     why: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class KeepServices:
     """Resume the active-only services after a failed handover."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class AskArbiter:
     """Ask the arbiter whether this gateway may serve; answered by :class:`ArbiterAnswered`."""
 
     turn: int
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class LeaveArbiter:
     """Return the arbiter's grant, if any."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Note:
     """A decision or an observation, in plain words, with its evidence."""
 
@@ -372,7 +372,7 @@ class Note:
     evidence: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class HandoverEnded:
     """A handover that this gateway tried has ended."""
 

@@ -120,7 +120,7 @@ class PathEvidence:
     first_at: float | None = None
     rtt_s: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
-    #: when recent heartbeats came, and after how many intervals each was due
+    #: when recent heartbeats came, and a running count of the intervals that they cover
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def heard(self, now: float, rtt_s: float | None, every: int) -> None:
@@ -132,7 +132,7 @@ class PathEvidence:
         if self.first_at is None:
             self.first_at = now
         if every:
-            self.beats.append((now, every))
+            self.beats.append((now, every + (self.beats[-1][1] if self.beats else 0)))
         if rtt_s is not None:
             self.rtt_s = rtt_s
             self.rtts.append(rtt_s)
@@ -152,9 +152,9 @@ class PathEvidence:
         """Return the share of recent heartbeats that did not arrive."""
         if len(self.beats) < LOSS_WINDOW:
             return 0.0
-        (first, _), *later = self.beats
-        took = (later[-1][0] - first) / interval_s
-        return max(0.0, 100.0 * (1 - sum(every for _, every in later) / took)) if took > 0 else 0.0
+        (first_at, first), (last_at, last) = self.beats[0], self.beats[-1]
+        took = (last_at - first_at) / interval_s
+        return max(0.0, 100.0 * (1 - (last - first) / took)) if took > 0 else 0.0
 
 
 @dataclass

@@ -151,8 +151,7 @@ NO_TERM = Term(0, "")
 MAX_TERM = 2**62
 
 
-@dataclass(frozen=True)
-class PortReport:
+class PortReport(NamedTuple):
     """The state of one virtual-IP port, as sent in heartbeats.
 
     :param mac: the port's MAC, six bytes; an ARP answer speaks for the peer only if it comes from here.

@@ -149,10 +149,9 @@ class Takeover:
             self.core.data.synchronous = False
             self._finish_handover(event.ok, event.text)
 
-    def check_database_timeout(self) -> None:
+    def timed_out(self) -> None:
+        """Go on without the worker's answer."""
         core = self.core
-        if core.now < self.timeout_at:
-            return
         if self.state is State.PROMOTING_DATABASE:
             core.note("data_late", "warning", Sentence("The takeover continued before the database was ready"),
                       (Sentence("waited %(ms)s ms", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),))
@@ -161,10 +160,7 @@ class Takeover:
             self.database_yielded(
                 events.DataYielded(False, Sentence("no confirmation within %(ms)s ms", ms=f"{MAX_YIELD_S * 1000:.0f}")),
             )
-
-    def check_services_timeout(self) -> None:
-        core = self.core
-        if core.now >= self.timeout_at and self.state in (State.PREPARING_SERVICES, State.RETIRING_SERVICES):
+        else:
             retiring = self.state is State.RETIRING_SERVICES
             text = (Sentence("The failover continued before services and hooks had stopped")
                     if retiring

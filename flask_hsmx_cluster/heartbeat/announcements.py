@@ -118,7 +118,7 @@ class Announcer:
         self._sender = sender
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._portion, self._every_s = AT_ONCE, AT_ONCE_S
-        self._due = NEVER
+        self.due = NEVER  #: when the next portion is due, boot time in s
 
     def announce(
         self, frames: Mapping[str, PortFrames], neighbours: Mapping[str, Sequence[bytes]], again: bool, now: float
@@ -144,30 +144,26 @@ class Announcer:
             for form in range(forms) for port, announcements in aliases if form < len(announcements)
         )
         self._portion, self._every_s = (AGAIN, AGAIN_S) if again else (AT_ONCE, AT_ONCE_S)
-        self._due = now if self._waiting else NEVER
+        self.due = now if self._waiting else NEVER
         self.step(now)
 
     def step(self, now: float) -> None:
         """Send the next portion, if it is due."""
-        if now < self._due:
+        if now < self.due:
             return
-        self._due = now + self._every_s
+        self.due = now + self._every_s
         for _ in range(min(self._portion, len(self._waiting))):
             if not self._sender.send(*self._waiting[0]):
-                self._due = now + FULL_S
+                self.due = now + FULL_S
                 return
             self._waiting.popleft()
         if not self._waiting:
-            self._due = NEVER
+            self.due = NEVER
 
     def stop(self) -> None:
         """Announce nothing any more: the addresses are the other gateway's."""
         self._waiting.clear()
-        self._due = NEVER
-
-    def deadline(self) -> float:
-        """Return the boot time at which the next portion is due, s."""
-        return self._due
+        self.due = NEVER
 
     def close(self) -> None:
         self._sender.close()

@@ -32,6 +32,9 @@ class DataFreshness:
     degraded_at: str = ""
 
 
+UNSHARED = DataFreshness()
+
+
 class FreshnessTracker:
     """Checks the core once a second, and stores changes in the background."""
 
@@ -50,6 +53,8 @@ class FreshnessTracker:
 
         :param degraded_since: since when an active gateway confirms its writes alone, boot time in s, or None.
         """
+        if not core.plan.data and self.known == UNSHARED:
+            return
         found = standing(self.known, core, degraded_since, now, datetime.now(UTC))
         changed = replace(found, in_step_at="") != replace(self.known, in_step_at="")
         if changed or (found != self.known and now - self._written_at >= IN_STEP_INTERVAL_S):
@@ -62,7 +67,7 @@ def standing(
 ) -> DataFreshness:
     """Return the current freshness, given the previous one."""
     if not core.plan.data or not core.plan.peer:
-        return DataFreshness()
+        return UNSHARED
     present = wall.isoformat(timespec="seconds")
     if core.role is Role.ACTIVE:
         degraded_at = "" if degraded_since is None else (

@@ -20,7 +20,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import lru_cache
-from typing import NamedTuple
+
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.hmac import HMAC
 
 from ..decision.model import (
     MAX_TERM,
@@ -41,9 +43,14 @@ _BODY = struct.Struct("!BBBBQ16sIQIBB")
 _CAUSE = struct.Struct("!BB")
 _PORT = struct.Struct("!6sB")
 _CAUSE_KINDS = frozenset(CauseKind)
+#: By value: calling an enumeration is slow.
+_KINDS = {kind.value: kind for kind in MessageType}
+_ROLES = {role.value: role for role in Role}
+_MOTIVES = {motive.value: motive for motive in HandoverReason}
 _MAC_SIZE = 32
 _LISTENING, _MAINTENANCE, _SERVED, _SPREAD, _SYNCHRONOUS, _ARBITER, _REQUIRED, _FORWARDS = 1, 2, 4, 8, 16, 32, 64, 128
-_CARRIER, _HOLDS, _STRANGERS, _PEER_SEEN, _UNSEEN, _ANSWERED, _REPLIES, _MUTE = 1, 2, 4, 8, 16, 32, 64, 128
+#: The bits of a port's flags, in the order of the fields of :class:`PortReport`.
+_PORT_FLAGS = (1, 2, 4, 8, 16, 32, 64, 128)
 MAX_CAUSES = 16
 MAX_PORTS = 8
 LONGEST = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
@@ -72,7 +79,8 @@ class DropReason(Enum):
     UNPROVEN = "refused_unproven"  #: a new incarnation that has not answered our challenge yet
 
 
-class Received(NamedTuple):
+@dataclass(slots=True)
+class Received:
     """A datagram that passed every check."""
 
     beat: Heartbeat
@@ -105,14 +113,14 @@ class _PathState:
 
 
 @lru_cache(maxsize=8)  # OpenSSL takes longer to set a key up than to sign
-def _keyed(key: bytes) -> hmac.HMAC:
-    return hmac.new(key, digestmod="sha256")
+def _keyed(key: bytes) -> HMAC:
+    return HMAC(key, SHA256())
 
 
 def _signature(key: bytes, data: bytes) -> bytes:
     signer = _keyed(key).copy()
     signer.update(data)
-    return signer.digest()
+    return signer.finalize()
 
 
 def is_signed(data: bytes, key: bytes) -> bool:
@@ -202,13 +210,10 @@ class Codec:
     def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
         found = self._check(data, tag, now)
-        match found:
-            case Received():
-                self.counters["received"] += 1
-            case Clone():
-                self.counters[DropReason.CLONE.value] += 1
-            case DropReason():
-                self.counters[found.value] += 1
+        if isinstance(found, Received):
+            self.counters["received"] += 1
+        else:
+            self.counters[(DropReason.CLONE if isinstance(found, Clone) else found).value] += 1
         return found
 
     def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
@@ -271,10 +276,6 @@ class Challenges:
         return secrets.token_bytes(8)
 
 
-def _node_bytes(node: str) -> bytes:
-    return bytes.fromhex(node) if node else bytes(16)
-
-
 def _pack_body(beat: Heartbeat) -> bytes:
     flags = (
         _LISTENING * beat.listening
@@ -286,38 +287,34 @@ def _pack_body(beat: Heartbeat) -> bytes:
         | _FORWARDS * beat.forwards
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
-    causes = sorted(beat.causes)[:MAX_CAUSES]
-    parts = [
-        _BODY.pack(
-            beat.kind,
-            beat.role,
-            beat.motive,
-            flags,
-            beat.term.counter,
-            _node_bytes(beat.term.node),
-            beat.lease_left_ms,
-            beat.position,
-            beat.revision,
-            len(causes),
-            len(beat.ports),
-        ),
-        *(_CAUSE.pack(cause.kind, cause.port) for cause in causes),
-        *(
-            _PORT.pack(
-                port.mac,
-                _CARRIER * port.carrier
-                | _HOLDS * port.holds
-                | _STRANGERS * port.strangers
-                | _PEER_SEEN * port.peer_seen
-                | _UNSEEN * port.unseen
-                | _ANSWERED * port.answered
-                | _REPLIES * port.replies
-                | _MUTE * port.mute,
-            )
-            for port in beat.ports
-        ),
-    ]
-    return b"".join(parts)
+    fixed = _BODY.pack(  # it pads an empty node id with zeros
+        beat.kind, beat.role, beat.motive, flags, beat.term.counter, bytes.fromhex(beat.term.node), beat.lease_left_ms,
+        beat.position, beat.revision, min(len(beat.causes), MAX_CAUSES), len(beat.ports),
+    )  # fmt: skip
+    return fixed + _pack_health(beat.causes, beat.ports)
+
+
+@lru_cache(maxsize=8)  # it rarely changes
+def _pack_health(causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> bytes:
+    packed = [_CAUSE.pack(cause.kind, cause.port) for cause in sorted(causes)[:MAX_CAUSES]]
+    for mac, *flags in ports:
+        packed.append(_PORT.pack(mac, sum(bit for bit, flag in zip(_PORT_FLAGS, flags, strict=True) if flag)))
+    return b"".join(packed)
+
+
+@lru_cache(maxsize=8)
+def _parse_health(data: bytes, causes: int) -> tuple[frozenset[Cause], tuple[PortReport, ...]]:
+    first, rest = data[: causes * _CAUSE.size], data[causes * _CAUSE.size :]
+    return (
+        # A later version may know more kinds.
+        frozenset(Cause(CauseKind(kind), port) for kind, port in _CAUSE.iter_unpack(first) if kind in _CAUSE_KINDS),
+        tuple(PortReport(mac, *(bool(bits & bit) for bit in _PORT_FLAGS)) for mac, bits in _PORT.iter_unpack(rest)),
+    )
+
+
+@lru_cache(maxsize=8)
+def _parse_term(counter: int, holder: bytes) -> Term:
+    return Term(counter, holder.hex() if any(holder) else "")
 
 
 @lru_cache(maxsize=8)  # a volley brings the same body over every path; only signed bodies get here
@@ -330,12 +327,13 @@ def _parse_body(body: bytes) -> Heartbeat | None:
         return None
     if len(body) != start + causes * _CAUSE.size + ports * _PORT.size:
         return None
+    faults, reports = _parse_health(body[start:], causes)
     try:
         return Heartbeat(
-            kind=MessageType(kind),
-            role=Role(role),
-            motive=HandoverReason(motive),
-            term=Term(term, holder.hex() if any(holder) else ""),
+            kind=_KINDS[kind],
+            role=_ROLES[role],
+            motive=_MOTIVES[motive],
+            term=_parse_term(term, holder),
             listening=bool(flags & _LISTENING),
             maintenance=bool(flags & _MAINTENANCE),
             served=bool(flags & _SERVED),
@@ -348,29 +346,10 @@ def _parse_body(body: bytes) -> Heartbeat | None:
             arbiter=ArbiterUse.NONE
             if not flags & _ARBITER
             else ArbiterUse.REQUIRED if flags & _REQUIRED else ArbiterUse.ASKED,
-            causes=frozenset(
-                Cause(CauseKind(cause), port)
-                for cause, port in (_CAUSE.unpack_from(body, start + i * _CAUSE.size) for i in range(causes))
-                if cause in _CAUSE_KINDS  # a later version may know more of them
-            ),
-            ports=tuple(
-                PortReport(
-                    mac,
-                    bool(bits & _CARRIER),
-                    bool(bits & _HOLDS),
-                    bool(bits & _STRANGERS),
-                    bool(bits & _PEER_SEEN),
-                    bool(bits & _UNSEEN),
-                    bool(bits & _ANSWERED),
-                    bool(bits & _REPLIES),
-                    bool(bits & _MUTE),
-                )
-                for mac, bits in (
-                    _PORT.unpack_from(body, start + causes * _CAUSE.size + i * _PORT.size) for i in range(ports)
-                )
-            ),
+            causes=faults,
+            ports=reports,
         )
-    except ValueError:  # a kind, role, motive or cause of a later version
+    except KeyError:  # a kind, role or motive of a later version
         return None
 
 
@@ -407,7 +386,7 @@ class EvictionNotice:
             return None
         self._sent_at[path] = now
         notice = _EVICTION.pack(_EVICTION_MAGIC, key_id, cluster, incarnation)
-        return notice + hmac.digest(key, notice, "sha256")
+        return notice + _signature(key, notice)
 
     def heard(self, data: bytes, incarnation: bytes) -> bool:
         """Return whether a refused datagram says that the cluster goes on without this gateway.

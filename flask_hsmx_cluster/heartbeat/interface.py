@@ -54,6 +54,9 @@ class HeartbeatService(Protocol):
     def peer_macs(self) -> dict[str, str]:
         """Return the MACs that the other gateway announced in authenticated heartbeats, by port name."""
 
+    def peer_revision(self) -> int | None:
+        """Return the settings revision that the other gateway's heartbeats name; None if none arrive."""
+
     def listen_to_children(self) -> None:
         """Read the messages of a worker that has just been started."""
 

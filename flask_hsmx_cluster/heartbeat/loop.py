@@ -57,7 +57,7 @@ SLOW_EARLY_S = 0.2
 LOOK_INTERVAL_S = 10.0
 #: A wall-clock step larger than this is reported to the scheduler, s.
 CLOCK_STEP_S = 0.5
-_ROLE_NAMES = {role: role.name.lower() for role in Role}
+_ROLE_NAMES = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
 
 class HeartbeatLoop:
@@ -92,7 +92,7 @@ class HeartbeatLoop:
         self._clock_stepped = clock_stepped
         self._runtime: NodeRuntime | None = None
         self._selector = Selector()
-        self._stopping = threading.Event()
+        self._stopping = False
         self._applying = threading.Lock()
         self._book = FrameBook()
         self._reachability = Reachability(Pinger())
@@ -108,7 +108,7 @@ class HeartbeatLoop:
         self.step_aside: Callable[[], None] = lambda: None
         self._stepping_aside: threading.Thread | None = None
         #: The role, and until when it cannot change because the loop sleeps. A stall outlasts that time.
-        self._asleep = ("", 0.0)
+        self._asleep: tuple[Role | None, float] = (None, 0.0)
 
     # For other threads ----------------------------------------------------------------------------------
 
@@ -124,7 +124,7 @@ class HeartbeatLoop:
     @property
     def role(self) -> str:
         role, until = self._asleep
-        return role if boot_time_s() < until else self.call(self._role)
+        return _ROLE_NAMES[role if boot_time_s() < until else self.call(self._role)]
 
     def alarms(self) -> list[dict[str, Any]]:
         return self._alarms.as_dicts(boot_time_s())
@@ -135,6 +135,13 @@ class HeartbeatLoop:
 
     def peer_macs(self) -> dict[str, str]:
         return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
+
+    def peer_revision(self) -> int | None:
+        core = runtime.core if (runtime := self._runtime) else None  # read without waking the loop
+        peer, heard_at = (core.peer, core.peer_at) if core else (None, None)
+        if core is None or peer is None or heard_at is None or boot_time_s() - heard_at > core.plan.timing.path_down_s:
+            return None
+        return peer.revision
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
         return look_for_one(self._book, port, address, timeout_s)
@@ -223,7 +230,7 @@ class HeartbeatLoop:
 
     def end(self) -> None:
         """End the loop and touch nothing: the addresses stay as they are leased."""
-        self._stopping.set()
+        self._stopping = True
         self._selector.wake()
 
     # The loop -------------------------------------------------------------------------------------------
@@ -236,12 +243,12 @@ class HeartbeatLoop:
         notify = Watchdog()
         slow_at = boot_time_s()
         wall_offset = time.time() - boot_time_s()
-        while not self._stopping.is_set():
+        while not self._stopping:
             runtime = self._runtime
             due = min(runtime.deadline(), slow_at) if runtime else slow_at
-            self._asleep, before = (self._role(), due), boot_time_s()
+            self._asleep, before = (runtime.core.role if runtime else None, due), boot_time_s()
             ready = self._selector.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
-            self._asleep, now = ("", 0.0), boot_time_s()
+            self._asleep, now = (None, 0.0), boot_time_s()
             take_turn(self._runtime, due, now, ready)
             self._selector.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):
@@ -448,8 +455,8 @@ class HeartbeatLoop:
             self._stepping_aside = threading.Thread(target=self.step_aside, name="step aside", daemon=True)
             self._stepping_aside.start()
 
-    def _role(self) -> str:
-        return _ROLE_NAMES[self._runtime.core.role] if self._runtime else "standalone"
+    def _role(self) -> Role | None:
+        return self._runtime.core.role if self._runtime else None
 
     def _shared(self) -> frozenset[str]:
         if self._runtime is None:

@@ -104,7 +104,7 @@ class Advertiser:
         self._names = {plan.index: name for name, plan in ports.items()}
         self._wire = wire
         self._active = False
-        self._due = NEVER
+        self.due = NEVER  #: when the next advertisement is due, boot time in s
         if wire is not None:
             for index in self._names:
                 wire.listen(index)
@@ -164,13 +164,9 @@ class Advertiser:
 
     # The wire -------------------------------------------------------------------------------------------
 
-    def deadline(self) -> float:
-        """Return the boot time at which the next one is due, s."""
-        return self._due
-
     def step(self, now: float) -> None:
         """Send what is due, of a few ports."""
-        if now < self._due or self._wire is None:
+        if now < self.due or self._wire is None:
             return
         for port in [port for port in self._ports.values() if port.due <= now][:AT_ONCE]:
             self._advertise(port, self._wire, now)
@@ -209,7 +205,7 @@ class Advertiser:
             self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)  # type: ignore[union-attr]
 
     def _arm(self) -> None:
-        self._due = min((port.due for port in self._ports.values()), default=NEVER)
+        self.due = min((port.due for port in self._ports.values()), default=NEVER)
 
     # -- Status -------------------------------------------------------------------------------------------------
 

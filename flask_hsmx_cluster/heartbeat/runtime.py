@@ -312,13 +312,16 @@ class NodeRuntime:
 
     def deadline(self) -> float:
         """Return the boot time at which the next turn is due, s."""
-        return min(self.core.deadline(), self.announcer.deadline(), self.advertiser.deadline())
+        return min(self.core.deadline(), self.announcer.due, self.advertiser.due)
 
     def turn(self) -> None:
-        self.perform(self.core.wake(boot_time_s()))
+        if effects := self.core.wake(boot_time_s()):
+            self.perform(effects)
         now = boot_time_s()
-        self.announcer.step(now)
-        self.advertiser.step(now)
+        if now >= self.announcer.due:
+            self.announcer.step(now)
+        if now >= self.advertiser.due:
+            self.advertiser.step(now)
 
     def take_leave(self) -> None:
         """Before shutdown, withdraw the IPv6 router if no peer can take over."""
@@ -328,7 +331,8 @@ class NodeRuntime:
 
     def tell(self, event: events.Event) -> None:
         """Pass an event to the core and perform its effects."""
-        self.perform(self.core.handle(event, boot_time_s()))
+        if effects := self.core.handle(event, boot_time_s()):
+            self.perform(effects)
 
     def perform(self, effects: list[events.Effect]) -> None:
         for effect in effects:
@@ -483,8 +487,9 @@ class NodeRuntime:
 
     def _report_refusals(self) -> None:
         """Report an address that the kernel has refused twice. A single refusal may be transient."""
-        again = any(refusal.times > 1 for refusal in self.lease.refused.values())
-        self.tell(events.HealthReport(REFUSED, again))
+        if self.lease.refused or self.core.health.causes:
+            again = any(refusal.times > 1 for refusal in self.lease.refused.values())
+            self.tell(events.HealthReport(REFUSED, again))
 
     def _extend(self, lease_s: float) -> None:
         """Lease all addresses for longer: this agent ends, and the next one goes on with them."""
@@ -532,7 +537,8 @@ class NodeRuntime:
         if self.writer.reserved != self._reported_reserved:
             self._reported_reserved = self.writer.reserved
             self.tell(events.TermsReserved(self._reported_reserved))
-        self._ask_references(now)
+        if self.references or self.core.health.causes:
+            self._ask_references(now)
 
     def _ask_references(self, now: float) -> None:
         # These sockets are not polled, so upstream broadcasts do not wake the loop.

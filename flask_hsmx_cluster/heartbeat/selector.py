@@ -8,7 +8,6 @@ import select
 from collections import deque
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
-from functools import partial
 from typing import Any, TypeVar
 
 from ..errors import AgentUnavailable
@@ -17,6 +16,8 @@ from ..sentence import Sentence
 T = TypeVar("T")
 #: Calls from other threads carried out in one turn.
 CALLS_PER_TURN = 8
+#: More than the loop has descriptors. Without a limit, Python allocates room for 1023 at each poll.
+READY_PER_TURN = 40
 
 
 class LoopSilent(AgentUnavailable, TimeoutError):
@@ -85,11 +86,13 @@ class Selector:
 
         A poll that a stop signal outlasted finds nothing: then it is asked again (hard case ``stalls``).
         """
-        ready = self._epoll.poll(timeout_s) or self._epoll.poll(0)
-        return [partial(self._read, descriptor) for descriptor, _mask in ready]
+        ready = self._epoll.poll(timeout_s, READY_PER_TURN) or self._epoll.poll(0, READY_PER_TURN)
+        return [self._readers[descriptor] for descriptor, _mask in ready if descriptor in self._readers]
 
     def carry_out(self) -> None:
         """Do some of the work that waits; the rest ends the next wait at once."""
+        if not self._calls:
+            return
         for _ in range(min(len(self._calls), CALLS_PER_TURN)):
             work, future = self._calls.popleft()
             if future.set_running_or_notify_cancel():
@@ -132,7 +135,3 @@ class Selector:
 
     def _woken(self) -> None:
         os.eventfd_read(self._wakeup)
-
-    def _read(self, descriptor: int) -> None:
-        if reader := self._readers.get(descriptor):  # an earlier reader may have removed it
-            reader()

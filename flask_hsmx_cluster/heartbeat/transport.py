@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from ..errors import cause_of
 from ..linux.clock import boot_time_s
+from ..linux.inbox import Inbox
 from ..linux.packet_socket import PortSocket
 from ..sentence import Sentence
 
@@ -64,7 +65,7 @@ class UdpPath:
                                     device=self.ends.device, cause=cause_of(error))
             connection.close()
             return False
-        self._socket, self.problem = connection, ""
+        self._socket, self._inbox, self.problem = connection, Inbox(connection), ""
         return True
 
     def close(self) -> None:
@@ -82,17 +83,7 @@ class UdpPath:
 
     def receive(self) -> list[bytes]:
         """Return the waiting datagrams, at most :data:`DATAGRAMS_PER_TURN`."""
-        found: list[bytes] = []
-        for _ in range(DATAGRAMS_PER_TURN):
-            if self._socket is None:
-                break
-            try:
-                found.append(self._socket.recv(2048))
-            except BlockingIOError:
-                break
-            except OSError:  # an ICMP error was queued: it is consumed now
-                continue
-        return found
+        return [] if self._socket is None else self._inbox.take(DATAGRAMS_PER_TURN)
 
 
 class EthernetPath:

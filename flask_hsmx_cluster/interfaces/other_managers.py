@@ -21,7 +21,7 @@ from ..errors import Finding
 from ..heartbeat import topology
 from ..linux.clock import boot_time_s
 from ..linux.netlink import RequestSocket
-from ..linux.ports import forwards, read_ports
+from ..linux.ports import forwards
 from ..sentence import Sentence
 from ..settings.model import Settings
 
@@ -278,7 +278,7 @@ def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager
             for end in link.ends.values()}  # fmt: skip
     requests = RequestSocket()
     try:
-        indices = {port.name: port.index for port in read_ports(requests)}
+        indices = {name: link.device for name, link in requests.carriers().items()}
     finally:
         requests.close()
     shared = {name: index for name, index in indices.items() if name in wanted}

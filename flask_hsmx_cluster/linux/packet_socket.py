@@ -6,11 +6,11 @@ import errno
 import socket
 import struct
 from dataclasses import dataclass
-from ipaddress import IPv6Address
 
 from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
 from .bpf import attach_filter
+from .inbox import Inbox
 
 #: IEEE 802 local experimental EtherType 1.
 ETHERTYPE_HEARTBEAT = 0x88B5
@@ -51,7 +51,7 @@ _FILTER = (
 )
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class AddressClaim:
     """A frame in which ``mac`` uses ``address`` as its own."""
 
@@ -59,14 +59,14 @@ class AddressClaim:
     address: str
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class OtherFrame:
     """Any other frame of neighbour traffic; shows that ``mac`` is there."""
 
     mac: bytes
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class HeartbeatFrame:
     """An Ethernet heartbeat; ``payload`` is not yet authenticated."""
 
@@ -130,6 +130,7 @@ class PortSocket:
                                         why=cause_of(error)),
                                Sentence("Check that the agent has CAP_NET_RAW and that the interface "
                                         "exists.")) from error
+        self._inbox = Inbox(self._socket)
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -154,11 +155,7 @@ class PortSocket:
     def receive(self) -> list[Frame]:
         """Return the frames that have arrived, at most :data:`FRAMES_PER_TURN`; malformed ones are left out."""
         found: list[Frame] = []
-        for _ in range(FRAMES_PER_TURN):
-            try:
-                data = self._socket.recv(2048)
-            except OSError:
-                break
+        for data in self._inbox.take(FRAMES_PER_TURN):
             frame = parse(data)
             # A clone may share our MAC. Only the signed payload distinguishes its heartbeats from ours.
             if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
@@ -179,6 +176,6 @@ def parse(data: bytes) -> Frame | None:
         return AddressClaim(source, socket.inet_ntoa(sender_ip))
     if ethertype == _ETH_IPV6 and len(data) >= 78 and data[20] == 58:
         if data[54] == 136 and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
-            return AddressClaim(source, str(IPv6Address(data[62:78])))
+            return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]))
         return OtherFrame(source)
     return None

@@ -5,14 +5,15 @@ Probes and replies bypass the local routes and firewall, so a missing reply is t
 
 from __future__ import annotations
 
-import contextlib
 import secrets
 import socket
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+from functools import lru_cache
+from typing import NamedTuple
 
 from .bpf import attach_filter
+from .inbox import Inbox
 
 _ETH_ALL, _ETH_IPV4, _ETH_ARP, _ETH_IPV6 = 0x0003, 0x0800, 0x0806, 0x86DD
 _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
@@ -24,8 +25,7 @@ _TOKEN_AT = (24, 28, 44, 48)
 _MAX_ANSWERS = 512
 
 
-@dataclass(frozen=True)
-class EchoRequest:
+class EchoRequest(NamedTuple):
     """The port, source and target of a probe. Addresses and MACs are packed."""
 
     port: str
@@ -49,6 +49,7 @@ class EchoSocket:
         program = [line for at in _TOKEN_AT for line in ((0x20, 0, 0, at), (0x15, 0, 1, self._token), (0x06, 0, 0, 64))]
         program.append((0x06, 0, 0, 0))
         attach_filter(self._socket, program)
+        self._inbox = Inbox(self._socket)
         self.answers()  # discard packets that arrived before the filter
 
     def close(self) -> None:
@@ -60,7 +61,7 @@ class EchoSocket:
         :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
         """
         try:
-            for ethertype, packet in packets(question, self._token, insist):
+            for ethertype, packet in _prebuilt(question, self._token, insist):
                 self._socket.sendto(packet, (question.port, ethertype, 0, 0, question.target_mac))
         except OSError:
             return False
@@ -68,12 +69,12 @@ class EchoSocket:
 
     def answers(self) -> set[bytes]:
         """Return the addresses that have answered since the last call."""
-        found = set()
-        with contextlib.suppress(OSError):
-            for _ in range(_MAX_ANSWERS):
-                packet = self._socket.recv(64)
-                found.add(packet[12:16] if packet[:1] == b"\x45" else packet[8:24])
-        return found
+        return {packet[12:16] if packet[:1] == b"\x45" else packet[8:24] for packet in self._inbox.take(_MAX_ANSWERS)}
+
+
+@lru_cache(maxsize=64)  # the same pings are sent each second
+def _prebuilt(question: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
+    return tuple(packets(question, token, insist))
 
 
 def packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:

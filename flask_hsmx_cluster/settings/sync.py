@@ -332,6 +332,8 @@ class SettingsSync:
 
     def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
         self._merge(arguments)
+        if self.unfit is None:  # the exchange goes both ways, so this gateway need not begin another
+            self._synced_at = boot_time_s()
         return self._offer()
 
     # -- delivering -------------------------------------------------------------------------------------------
@@ -394,9 +396,7 @@ class SettingsSync:
             self.unfit = None
             return "this gateway was replaced"
         now = boot_time_s()
-        peer = self._cluster.heartbeat.snapshot()["peer"]
-        heard = peer is not None and peer.get("role") != "unknown"
-        if heard and peer.get("revision") not in (None, heads.applied.number):
+        if self._cluster.heartbeat.peer_revision() not in (None, heads.applied.number):
             self._peer_differs = True
         if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"

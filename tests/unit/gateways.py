@@ -90,6 +90,10 @@ class FakeHeartbeat:
     def mac(self) -> str:
         return f"02:00:00:00:00:0{self.number}"
 
+    def peer_revision(self) -> int | None:
+        peer = self.snapshot()["peer"]
+        return peer.get("revision") if peer and peer.get("role") != "unknown" else None
+
     def snapshot(self) -> dict[str, Any]:
         peer = self.membership.settings.peer_of(self.membership.node_id) if self.membership else None
         return {

@@ -45,7 +45,7 @@ def many(count: int) -> dict[str, PortFrames]:
 
 def run(announcer: Announcer, now: float) -> float:
     """Let the loop turn until nothing is due."""
-    while (due := announcer.deadline()) < NEVER:
+    while (due := announcer.due) < NEVER:
         now = max(now, due)
         announcer.step(now)
     return now
@@ -69,7 +69,7 @@ def test_a_full_queue_loses_nothing() -> None:
     announcer = Announcer(wire)
     wire.room = 100
     announcer.announce(many(1000), {}, again=False, now=5.0)
-    assert announcer.deadline() == 5.0 + FULL_S
+    assert announcer.due == 5.0 + FULL_S
     wire.room = 10**6
     run(announcer, 5.0)
     assert len(set(wire.sent)) == len(wire.sent) == 2004
@@ -80,7 +80,7 @@ def test_a_repetition_takes_its_time_and_tells_known_neighbours_of_the_few() -> 
     announcer = Announcer(wire)
     announcer.announce(many(1000), {"lan0": [NEIGHBOUR]}, again=True, now=5.0)
     assert sum(frame.startswith(NEIGHBOUR) for _port, frame in wire.sent) == 1
-    assert announcer.deadline() == 5.0 + AGAIN_S
+    assert announcer.due == 5.0 + AGAIN_S
     assert run(announcer, 5.0) > 6.0
 
 
@@ -100,7 +100,7 @@ def test_nothing_is_announced_after_a_release() -> None:
     announcer.stop()
     before = len(wire.sent)
     announcer.step(6.0)
-    assert len(wire.sent) == before and announcer.deadline() == NEVER
+    assert len(wire.sent) == before and announcer.due == NEVER
 
 
 def test_a_frame_of_one_address_is_what_scapy_makes_of_it() -> None:

@@ -228,7 +228,7 @@ def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_o
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
     loop._listen_to_children()
     far.send(b"x")
-    assert [reader.args for reader in loop._selector.wait(5)] == [(number,)]  # type: ignore[attr-defined]
+    assert loop._selector.wait(5) == [loop._readers[loop.services]]
     for one in (theirs, far):
         one.close()
     os.close(number)

@@ -105,7 +105,7 @@ def forwarding(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 def run(advertiser: Advertiser, now: float, until: float) -> list[float]:
     """Let the loop turn whenever something is due; return when it was."""
     times = []
-    while (due := advertiser.deadline()) <= until:
+    while (due := advertiser.due) <= until:
         now = max(now, due)
         times.append(now)
         advertiser.step(now)
@@ -194,7 +194,7 @@ def test_networks_of_a_port_are_told_in_one() -> None:
 def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
-    assert wire.listens == [2] and advertiser.deadline() == NEVER
+    assert wire.listens == [2] and advertiser.due == NEVER
     advertiser.start(1000.0)
     times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_S)
     assert times[:FIRST] == [1000.0 + at * FIRST_INTERVAL_S for at in range(FIRST)]
@@ -224,14 +224,14 @@ def test_a_passive_gateway_answers_nobody(forwarding: SimpleNamespace) -> None:
     advertiser = Advertiser({"lan2": port()}, wire)
     wire.heard = [Solicitation(2)]
     advertiser.receive(1000.0)
-    assert advertiser.deadline() == NEVER
+    assert advertiser.due == NEVER
     advertiser.start(1000.0)
     advertiser.step(1000.0)
     wire.heard = [Solicitation(2)]
     advertiser.receive(1010.0)
     advertiser.stop()
     advertiser.step(2000.0)
-    assert len(wire.sent) == 1 and advertiser.deadline() == NEVER
+    assert len(wire.sent) == 1 and advertiser.due == NEVER
 
 
 def test_many_ports_take_several_turns(forwarding: SimpleNamespace) -> None:
@@ -239,7 +239,7 @@ def test_many_ports_take_several_turns(forwarding: SimpleNamespace) -> None:
     advertiser = Advertiser({f"lan{at}": port(at) for at in range(100)}, wire)
     advertiser.start(1000.0)
     advertiser.step(1000.0)
-    assert len(wire.sent) == AT_ONCE and advertiser.deadline() == 1000.0
+    assert len(wire.sent) == AT_ONCE and advertiser.due == 1000.0
     run(advertiser, 1000.0, 1001.0)
     assert [index for index, *_rest in wire.sent] == list(range(100))
 
@@ -261,7 +261,7 @@ def test_what_the_kernel_refuses_is_tried_again_and_told(forwarding: SimpleNames
     wire.problem = "Network is down"
     advertiser.start(1000.0)
     advertiser.step(1000.0)
-    assert advertiser.deadline() == 1000.0 + APART_S
+    assert advertiser.due == 1000.0 + APART_S
     assert [one.key for one in advertiser.alarms(1001.0)] == ["advertise_lan2"]
     assert advertiser.as_dicts(1001.0)[0]["last_s"] is None
     wire.problem = ""
@@ -294,7 +294,7 @@ def test_who_ends_with_nobody_to_follow_takes_leave_and_ends_no_network(forwardi
     wire = Wire()
     advertiser = active(wire, port(), port(3))
     advertiser.take_leave()
-    assert wire.sent == [(2, 0, {}), (3, 0, {})] and advertiser.deadline() == NEVER
+    assert wire.sent == [(2, 0, {}), (3, 0, {})] and advertiser.due == NEVER
 
 
 @pytest.mark.parametrize(("heard_s", "leaves"), [(None, True), (0.3, False), (30.0, True)])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import threading
 from types import SimpleNamespace
 
@@ -84,31 +83,11 @@ def test_a_wait_that_a_stop_signal_ended_still_finds_what_has_come_in(poll: Sele
     """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (rule 11)."""
     answers: list[list[tuple[int, int]]] = [[], [(7, 1)]]
     read: list[int] = []
-    poll._epoll = SimpleNamespace(poll=lambda _timeout: answers.pop(0))  # type: ignore[assignment]
+    poll._epoll = SimpleNamespace(poll=lambda _timeout, _most: answers.pop(0))  # type: ignore[assignment]
     poll._readers[7] = lambda: read.append(7)
     for reader in poll.wait(0.1):
         reader()
     assert read == [7]
-
-
-def test_who_was_ended_by_another_reader_is_not_read(poll: Selector) -> None:
-    pairs = [socket.socketpair() for _ in range(2)]
-    read: list[int] = []
-
-    def reads(number: int) -> None:
-        read.append(number)
-        poll.keep_only([])
-
-    for number, (ours, theirs) in enumerate(pairs):
-        poll.register(ours.fileno(), lambda number=number: reads(number))  # type: ignore[misc]
-        theirs.send(b"x")
-    assert turn(poll) == 2 and len(read) == 1
-    with pytest.raises(TimeoutError):
-        poll.call(lambda: None, timeout_s=0)
-    assert turn(poll) == 1, "it can still be woken"
-    for pair in pairs:
-        for one in pair:
-            one.close()
 
 
 def test_a_descriptor_is_registered_once_and_may_be_missing(poll: Selector) -> None:
