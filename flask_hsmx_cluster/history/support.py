@@ -6,51 +6,38 @@ import base64
 import json
 import logging
 import platform
-import re
 import sqlite3
 import subprocess
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
-from urllib.parse import quote, unquote, urlsplit
 
 from .. import logs
 from ..agent.cluster import Cluster
-from ..errors import PeerUnavailable, RequestRefused
+from ..errors import ClusterError, PeerUnavailable, RequestRefused
+from ..notify.config import without_tokens
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
 from ..settings.model import to_dict
+from ..settings.redaction import redacted, secrets_in
+from ..settings.revisions import Revision
 from ..settings.values import Json, write
 from ..version import PROTOCOL, __version__
 from .config import SUPPORT_PARTS
 from .manager import HistoryManager
 from .timeline import iso
 
-REDACTED = "[redacted]"
 UNIT = "hsmx-cluster-agent"
 #: Log lines kept in memory, and lines read from the journal.
 MEMORY_LINES, JOURNAL_LINES = 500, 3000
 #: Limits in bytes of JSON: of a log, of a page of events, and of any part.
 LOG_BYTES, EVENTS_BYTES, PART_BYTES = 200_000, 400_000, 600_000
-#: A shorter secret is not searched for in free text: every word with these letters would be cut, and reveal it.
-SHORTEST_SECRET = 4
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
 SHOWN_KEYS = ("state_dir", "http_port", "heartbeat_port", "log_level", "synchronous", "conntrack", "own_addresses",
               "firewall", "https")  # fmt: skip
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
-_SECRET_WORDS = r"password|passwd|passphrase|secret|token|api[_-]?key"
-_SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
-#: Forms of secrets that the settings no longer hold, or never did, each with its replacement.
-_FORMS = (
-    (re.compile(r"(://)[^\s/]*@"), rf"\1{REDACTED}@"),
-    (re.compile(r"(https?://[^\s/?]+)[/?][^\s\"']+", re.IGNORECASE), rf"\1/{REDACTED}"),
-    (re.compile(rf"""((?:{_SECRET_WORDS})["']?(?:=|: (?=["']))|--(?:{_SECRET_WORDS}) |Bearer )("[^"]*"|'[^']*'|\S+)""",
-                re.IGNORECASE), rf"\1{REDACTED}"),
-    (re.compile(r"(?<![\w-])[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3,}(?![\w-])"), REDACTED),  # a pairing code
-    (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY.*", re.DOTALL), REDACTED),
-)  # fmt: skip
 
 
 class RecentLog(logging.Handler):
@@ -79,9 +66,10 @@ class Support:
     ) -> None:  # fmt: skip
         self._cluster, self._rpc, self._history = cluster, rpc, history
         self._parts: dict[str, Callable[[], Any]] = {
-            "versions": self._versions, "status": status, "settings": settings, "configuration": self._configuration,
-            "journal": _journal,
+            "versions": self._versions, "status": status, "settings": lambda: without_tokens(settings()),
+            "configuration": self._configuration, "journal": _journal,
         }  # fmt: skip
+        self._former: dict[str, set[str]] = {}  # secrets by revision: parsing many aliases for each part is slow
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
         rpc.handle("support", lambda _sender, arguments: self._own(arguments.get("part")))
 
@@ -109,22 +97,25 @@ class Support:
         return self._redacted(self._parts[str(part)]())
 
     def _redacted(self, content: Any) -> Json:
-        found = {"content": redacted(content, sorted(set(self._secrets()), key=len, reverse=True))}
+        found = {"content": redacted(content, self._secrets())}
         if len(json.dumps(found)) > PART_BYTES:
             raise RequestRefused(Sentence("This part is too large for the support file."),
                                  Sentence("Print it with the command of the same name on its gateway."))  # fmt: skip
         return found
 
-    def _secrets(self) -> Iterator[str]:
-        """Yield every secret that this agent knows, in each form in which a message may quote it."""
+    def _secrets(self) -> set[str]:
+        """Return every secret that this agent knows. Old events and log lines may quote those of former revisions."""
         store, config, heads = self._cluster.store, self._cluster.config, self._cluster.heads()
+        found = secrets_in([config.database_url, json.loads(config.services or "{}")])
         for key in (*store.keys(), *store.retired_keys()):
-            yield from (key.secret.hex(), base64.b64encode(key.secret).decode())
-        revisions = (heads.applied, heads.prepared, heads.conflict, heads.there) if heads else ()
-        sources = [*(to_dict(revision.settings) for revision in revisions if revision), config.database_url]
-        for secret in _secrets_in([*sources, json.loads(config.services or "{}")]):
-            if len(secret) >= SHORTEST_SECRET:
-                yield from (secret, quote(secret, safe=""), unquote(secret), json.dumps(secret)[1:-1])
+            found |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
+        present = (heads.applied, heads.prepared, heads.conflict, heads.there) if heads else ()
+        former = {}
+        for digest in store.kept_revisions(heads.lineage if heads else ()).values():
+            with suppress(ClusterError):  # a damaged revision must not prevent the file
+                former[digest] = self._former[digest] if digest in self._former else _secrets_of(store.revision(digest))
+        self._former = former
+        return found.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
 
     def _versions(self) -> Json:
         from importlib import metadata  # imported late to save memory
@@ -145,39 +136,8 @@ class Support:
         return {**{key: config[key] for key in SHOWN_KEYS}, "also_set": hidden}
 
 
-def redacted(data: Any, secrets: list[str], depth: int = 0) -> Any:
-    """Return JSON data without the given secrets, without values of secret keys, and without what looks secret."""
-    if isinstance(data, str):
-        for pattern, replacement in _FORMS[:2]:  # first, while the URLs are whole
-            data = pattern.sub(replacement, data)
-        for secret in secrets:
-            data = data.replace(secret, REDACTED)
-        for pattern, replacement in _FORMS[2:]:
-            data = pattern.sub(replacement, data)
-        return data.encode(errors="replace").decode()  # a plain str: a Sentence would carry its values along
-    if depth > 20:
-        return REDACTED
-    if isinstance(data, dict):
-        return {key: REDACTED if isinstance(value, str) and _SECRET_KEY.search(str(key))
-                else redacted(value, secrets, depth + 1) for key, value in data.items()}  # fmt: skip
-    return [redacted(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
-
-
-def _secrets_in(data: Any) -> Iterator[str]:
-    """Yield the values of secret keys, and the passwords, paths and queries of URLs."""
-    if isinstance(data, dict):
-        yield from (value for key, value in data.items() if isinstance(value, str) and _SECRET_KEY.search(key))
-        data = list(data.values())
-    if isinstance(data, list):
-        for item in data:
-            yield from _secrets_in(item)
-    elif isinstance(data, str) and "://" in data:
-        with suppress(ValueError):
-            url = urlsplit(data)
-            yield url.password or ""
-            yield from re.findall(rf"(?:{_SECRET_WORDS})=([^&]+)", url.query)
-            if url.scheme.startswith("http"):  # a server's reply may quote a token without the rest of the URL
-                yield from (piece for piece in re.split("[/&=]", f"{url.path}/{url.query}") if len(piece) >= 12)
+def _secrets_of(revision: Revision) -> set[str]:
+    return secrets_in(to_dict(revision.settings))
 
 
 def _journal() -> Json:

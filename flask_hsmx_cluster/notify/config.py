@@ -1,11 +1,12 @@
 """Notification targets: where alarms and important events are sent. A part of the settings, like PPPoE connections.
 
 Both gateways store passwords and signing keys in the settings. Replies never contain them. In a request, an empty
-password means the stored one.
+password means the stored one. A webhook's URL may hold a token: only administrators see its path and query.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any
@@ -28,6 +29,8 @@ _Text = Annotated[str, printable(LONGEST)]
 REPEAT_MIN = (1, 30, 1440)
 #: Interval of reminders: lowest (0: never), default and highest, hours.
 REMIND_H = (0, 24, 720)
+#: In place of the path and query of a URL. It is not ASCII, so such a URL can never be saved as it is.
+HIDDEN_PATH = "/…"
 #: Usual ports of syslog by transport.
 _SYSLOG_PORTS = {"udp": 514, "tcp": 601}
 
@@ -80,8 +83,25 @@ def masked(settings: Mapping[str, Any]) -> Json:
     return {**settings, KEY: [{**row, "password": ""} for row in settings[KEY]]}
 
 
+def shown_address(row: Mapping[str, Any]) -> str:
+    """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
+    address = str(row["address"])
+    with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None
+    return with_path[1] + HIDDEN_PATH if with_path else address
+
+
+def without_tokens(held: Json) -> Json:
+    """Return an answer to the verb ``settings``, or its ``conflict``, without the paths and queries of webhooks."""
+    found = dict(held)
+    if KEY in (settings := held["settings"] or {}):
+        found["settings"] = {**settings, KEY: [{**row, "address": shown_address(row)} for row in settings[KEY]]}
+    if held.get("conflict"):
+        found["conflict"] = without_tokens(held["conflict"])
+    return found
+
+
 def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
-    """Return settings in dict form where the passwords that are left empty are the stored ones.
+    """Return settings in dict form where empty passwords and hidden paths are the stored ones.
 
     A password must be entered again if server, user or security change, so that it is not sent elsewhere by accident.
     """
@@ -89,6 +109,7 @@ def filled(settings: Mapping[str, Any], present: tuple[Target, ...]) -> Json:
     if not isinstance(rows, list):
         return dict(settings)
     stored = {_identity(target.as_dict()): target.password for target in present}
+    rows = [_with_path(row, present) if isinstance(row, dict) else row for row in rows]
     return {**settings, KEY: [
         {**row, "password": row.get("password") or stored.get(_identity(row), "")} if isinstance(row, dict) else row
         for row in rows
@@ -142,6 +163,14 @@ def _host_and_port(url: SplitResult, usual: int) -> tuple[str, int]:
     if not 0 < port < 65536:
         raise ValueError("no port")
     return host, port
+
+
+def _with_path(row: Json, present: tuple[Target, ...]) -> Json:
+    for target in present:
+        shown = target.name, target.kind, shown_address(target.as_dict())
+        if (row.get("name"), row.get("kind"), row.get("address")) == shown:
+            return {**row, "address": target.address}
+    return row
 
 
 def _identity(row: Mapping[str, Any]) -> tuple[str, ...]:

@@ -6,13 +6,14 @@ import hashlib
 import hmac
 import socket
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError, cause_of
 from ..http_tls import OLD_TLS_VERSION, handshake_failure
 from ..sentence import Sentence
+from ..settings.redaction import without
 
 
 class _Connection(Protocol):
@@ -85,9 +86,12 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
                                    where=where, error=excerpt(cause_of(error))))
 
 
-def excerpt(answer: str | bytes) -> str:
-    """Shorten a server's reply to one printable line."""
-    text = answer.decode(errors="replace") if isinstance(answer, bytes) else answer
+def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
+    """Shorten a server's reply to one printable line.
+
+    :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
+    """
+    text = without(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
     text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * MAX_ANSWER]).split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
     return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key

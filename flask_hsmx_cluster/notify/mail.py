@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import fcntl
 import re
 import smtplib
@@ -15,6 +16,7 @@ from email.message import EmailMessage
 from email.utils import formatdate
 
 from ..sentence import Sentence, joined
+from ..settings.redaction import secrets_in
 from ..translations.catalog import Translator
 from .config import Target, mail_server
 from .delivery import ANSWER_S, CHECK_PORT, STEP_S, DeliveryFailed, PartlyDelivered, connect_verified, excerpt, failure
@@ -49,11 +51,11 @@ def send(target: Target, message: Message) -> str:
         return _outcome(target, refused, confirmed)
     except smtplib.SMTPAuthenticationError as error:
         raise DeliveryFailed(Sentence("%(host)s rejected the user name or password: %(error)s",
-                                      host=host, error=_reply_text(error)),
+                                      host=host, error=_reply_text(error, target)),
                              Sentence("Enter them again.")) from None  # fmt: skip
     except smtplib.SMTPSenderRefused as error:
         raise DeliveryFailed(Sentence("%(host)s rejected the sender %(sender)s: %(error)s",
-                                      host=host, sender=target.sender, error=_reply_text(error)),
+                                      host=host, sender=target.sender, error=_reply_text(error, target)),
                              Sentence("Use a sender address that this account may use.")) from None  # fmt: skip
     except smtplib.SMTPRecipientsRefused as error:
         raise DeliveryFailed(_not_accepted(error.recipients)) from None
@@ -63,7 +65,7 @@ def send(target: Target, message: Message) -> str:
                              Sentence("Choose another encryption setting or port.")) from None  # fmt: skip
     except smtplib.SMTPResponseException as error:
         raise DeliveryFailed(Sentence("%(host)s rejected the e-mail: %(error)s",
-                                      host=host, error=_reply_text(error))) from None
+                                      host=host, error=_reply_text(error, target))) from None
     except UnicodeEncodeError:
         raise DeliveryFailed(Sentence("The mail server's user name and password must contain only ASCII characters."),
                              Sentence("Choose another password.")) from None  # fmt: skip
@@ -213,9 +215,10 @@ def _connected(target: Target, host: str, port: int) -> smtplib.SMTP:
     return connect_verified(connect, target.fingerprint, host)
 
 
-def _reply_text(error: smtplib.SMTPResponseException) -> str:
-    return excerpt(f"{error.smtp_code} {error.smtp_error.decode(errors='replace')}"
-                if isinstance(error.smtp_error, bytes) else f"{error.smtp_code} {error.smtp_error}")  # fmt: skip
+def _reply_text(error: smtplib.SMTPResponseException, target: Target) -> str:
+    words = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
+    login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
+    return excerpt(f"{error.smtp_code} {words}", {login, *secrets_in(target.as_dict())})
 
 
 def _not_accepted(refused: Refusals) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 from ..errors import cause_of
 from ..http_tls import read_body
 from ..sentence import Sentence
+from ..settings.redaction import secrets_in
 from .config import Target, webhook
 from .delivery import ANSWER_S, STEP_S, DeliveryFailed, connect_verified, excerpt, failure
 from .message import Layout, Message
@@ -26,7 +27,7 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it was not accepted.
     """
-    url = webhook(target)
+    url, secrets = webhook(target), secrets_in(target.as_dict())
     host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
     payload = json.dumps(content(message)).encode()
     try:
@@ -36,16 +37,16 @@ def send(target: Target, message: Message) -> str:
             connection.request("POST", path, payload, headers(target, payload, int(time.time())))
             connection.sock.settimeout(ANSWER_S)
             with connection.getresponse() as answer:
-                text = _text(answer)
+                text = _text(answer, secrets)
         finally:
             connection.close()
     except http.client.HTTPException as error:
         raise DeliveryFailed(Sentence("%(host)s does not answer with valid HTTP: %(error)s",
-                                      host=host, error=excerpt(cause_of(error))),
+                                      host=host, error=excerpt(cause_of(error), secrets)),
                              Sentence("Check the port.")) from None  # fmt: skip
     except OSError as error:
         raise failure(error, host, port) from None
-    status = f"{answer.status} {excerpt(answer.reason)}"
+    status = f"{answer.status} {excerpt(answer.reason, secrets)}"
     if 300 <= answer.status < 400:
         raise DeliveryFailed(Sentence("%(host)s answered with a redirect (%(status)s). Redirects are not followed.",
                                       host=host, status=status),
@@ -85,10 +86,10 @@ def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
     return found
 
 
-def _text(answer: http.client.HTTPResponse) -> str:
+def _text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
-        return excerpt(read_body(answer, ANSWER_READ))
+        return excerpt(read_body(answer, ANSWER_READ), secrets)
     except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
         return ""
 

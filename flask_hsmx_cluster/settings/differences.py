@@ -1,4 +1,4 @@
-"""Settings as labelled lines, and the differences between two settings. A password is never part of a line."""
+"""Settings as labelled lines, and the differences between two settings. No line holds a password or a token."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from ipaddress import ip_interface
 from typing import NamedTuple
 
 from ..interfaces.config import MAX_ADDRESSES
+from ..notify.config import shown_address
 from ..sentence import Sentence, joined
 from .addressing import Port, address_fault, own_addresses
 from .model import STALE_WAIT_S
@@ -14,6 +15,8 @@ from .values import Json
 
 #: In place of a line that one of two settings lacks.
 ABSENT = "–"
+#: In place of a secret.
+HIDDEN = "••••••"
 #: Most differences in one answer of the agent.
 MAX_DIFFERENCES = 40
 #: Most addresses whose successor is named.
@@ -37,7 +40,16 @@ def compare(before: Json, after: Json) -> list[Line]:
     """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
     left, right = lines(before), lines(after)
     aliases = [line for line in _paired(_aliases(before), _aliases(after)) if line.before != line.after]
-    return [*_paired(left, right), *aliases]
+    return [*_paired(left, right), *aliases, *_changed_paths(before, after)]
+
+
+def _changed_paths(before: Json, after: Json) -> Iterator[Line]:
+    """Yield a line for each webhook whose URL differs only in the part that is not shown."""
+    former = {entry["name"]: entry for entry in before.get("notify", [])}
+    for entry in after.get("notify", []):
+        old = former.get(entry["name"], entry)
+        if old["address"] != entry["address"] and shown_address(old) == shown_address(entry):
+            yield Line(Sentence("URL path of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
 
 
 def differences(before: Json, after: Json) -> list[Line]:
@@ -45,7 +57,7 @@ def differences(before: Json, after: Json) -> list[Line]:
     found = [line for line in compare(before, after) if line.before != line.after]
     for key in ("pppoe", "notify"):
         former = {entry["name"]: entry.get("password") for entry in before.get(key, [])}
-        found += [Line(Sentence("Password of %(name)s", name=entry["name"]), "••••••", Sentence("changed"))
+        found += [Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
                   for entry in after.get(key, [])
                   if former.get(entry["name"], entry.get("password")) != entry.get("password")]  # fmt: skip
     return found
@@ -198,7 +210,7 @@ def _accounts(settings: Json) -> Iterator[tuple[str, str]]:
     for entry in settings.get("notify", []):
         mail = entry["kind"] == "mail"
         yield Sentence("Notification %(name)s", name=entry["name"]), _listed(
-            entry["address"], mail and entry["security"],
+            shown_address(entry), mail and entry["security"],
             entry["user"] and Sentence("user %(name)s", name=entry["user"]),
             entry["sender"] and Sentence("from %(address)s", address=entry["sender"]),
             entry["recipients"] and Sentence("to %(addresses)s", addresses=", ".join(entry["recipients"])),

@@ -12,6 +12,7 @@ from ..arbiter import text as arbiter_words
 from ..errors import ClusterError, RequestRefused
 from ..extension import state
 from ..files import text as files_words
+from ..notify.config import without_tokens
 from ..renewal import text as renewal_words
 from ..replication import text as data_words
 from ..services import text as services_words
@@ -42,11 +43,12 @@ HTTP_STATUS = {
 
 
 def call(verb: str, **arguments: Any) -> dict[str, Any]:
-    """Call the agent.
+    """Call the agent. All pages and REST do it here, so none can show a webhook's token to a user who may only view.
 
     :raises ClusterError: the agent's error.
     """
-    return state().call(verb, **arguments)
+    answer = state().call(verb, **arguments)
+    return without_tokens(answer) if verb == "settings" and not state().allows("administer") else answer
 
 
 def demand(form: Any) -> None:

@@ -14,7 +14,8 @@ from flask import Flask
 
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.agent.control_server import ControlServer
-from flask_hsmx_cluster.errors import ConfigError
+from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
+from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import differences
 
 from ..unit.gateways import LAN_ADDRESS, World, hold_s, in_memory, without_real_links
@@ -30,6 +31,7 @@ FORM = {
        for field, value in (("port", f"{kind}0"), ("address", f"10.{net}.0.{host}/24"))},
 }  # fmt: skip
 MOVED = {**FORM, "vip0-address": "10.0.0.111/24"}
+FIBRE = {"name": "fibre", "port": "backup0", "user": "hotel", "password": "s3cret", "mtu": "1492", "enabled": "y"}
 API = {"X-HSMX-Cluster": "1"}
 
 
@@ -181,3 +183,51 @@ def test_an_alias_that_goes_is_followed_by_the_virtual_ip_of_its_interface() -> 
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
     found = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
     assert found["10.1.0.89"] == "10.1.0.100" and len(found) == differences.MAX_MOVES
+
+
+def save_targets(world: World, *targets: Target) -> None:
+    held = world.a.service.settings()
+    world.a.service.propose({**held["settings"], "notify": [one.as_dict() for one in targets]}, held["revision"])
+
+
+def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], client: Any, world: World) -> None:
+    for path in ("/a/s3cret-1", "?key=s3cret-2", "/s3cret-3"):
+        save_targets(world, Target("chat", "webhook", f"https://chat.example{path}", password="s3cret-key"))
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    for path in ("revisions", "api/revisions", "notifications", "api/settings", "?tab=settings", "api/events"):
+        answer = viewer.get(f"{PREFIX}/{path}")
+        assert answer.status_code == 200 and "s3cret" not in answer.text, path
+    listed = text(viewer.get(f"{PREFIX}/revisions"))
+    assert "https://chat.example/…" in listed and listed.count("URL path of chat •••••• → changed") == 2
+    assert "s3cret" not in client.get(f"{PREFIX}/revisions/3").text
+    assert 'value="https://chat.example/s3cret-3"' in client.get(f"{PREFIX}/notifications/target/chat").text
+
+
+def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
+    assert formed.settings is not None
+    other = {**formed.settings, "notify": [Target("chat", "webhook", "https://chat.example/s3cret").as_dict()]}
+    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": other, "mine": False}
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    for path in ("conflict", "api/settings"):
+        shown = viewer.get(f"{PREFIX}/{path}").text
+        assert "https://chat.example/" in shown and "s3cret" not in shown
+
+
+def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Callable[..., Flask], world: World) -> None:
+    hook = Target("chat", "webhook", "https://chat.example/s3cret", password="signing key")
+    save_targets(world, hook)
+    viewer = make_app(permission=lambda action: action == "view").test_client()
+    [row] = viewer.get(f"{PREFIX}/api/settings").json["settings"]["notify"]
+    for change in ({"name": "other"}, {"kind": "syslog"}, {"address": "https://other.example/…"}):
+        with pytest.raises(ChecksFailed) as refused:
+            save_targets(world, Target.from_dict(row | change))
+        assert "s3cret" not in str(refused.value.as_dict())
+    save_targets(world, Target.from_dict(row | {"least": "info"}))
+    assert world.b.service._cluster.require_heads().applied.settings.notify == (replace(hook, least="info"),)
+
+
+def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
+    review = client.post(f"{PREFIX}/pppoe", data={**FIBRE, "base_revision": "2", "action": "review"})
+    assert "Enter the password again" in text(review) and "s3cret" not in review.text
+    client.post(f"{PREFIX}/pppoe", data={**hidden(review), "password": "s3cret", "action": "apply"})
+    assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"

@@ -85,6 +85,16 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
     assert len(found["gateways"][1]["journal"]["systemd"]) == len(quoted) and not found["missing"]
 
 
+def test_no_secret_of_a_former_revision_is_in_it(pair: Pair) -> None:
+    for targets in ([Target("chat", "webhook", "https://hooks.example/in/Zx81", password="signing-Kk91")], []):
+        held = pair.world.a.service.settings()
+        pair.world.a.service.propose({**held["settings"], "notify": [one.as_dict() for one in targets]},
+                                     held["revision"])  # fmt: skip
+    pair.record("B", "alarm_notify", "warning", "Cannot POST /in/Zx81 with signing-Kk91")
+    for _ in range(2):  # read from the store, then remembered
+        assert "Cannot POST [redacted] with [redacted]" in json.dumps(collected(pair))
+
+
 def test_the_log_in_memory_is_bounded() -> None:
     recent = support.RecentLog()
     for number in range(2000):

@@ -397,6 +397,20 @@ def test_a_success_with_a_broken_body_is_a_success() -> None:
         assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 200 OK"
 
 
+@pytest.mark.parametrize("quoted", ["Cannot POST /in/Zx81-long-token?k=Qq72", "x" * 190 + " Zx81-long-token", "k=Qq72"])
+def test_a_reply_does_not_repeat_the_token(quoted: str) -> None:
+    with hooked(reply(404, quoted.encode())) as (target, _), pytest.raises(DeliveryFailed, match="404") as refused:
+        address = target.address.replace("alarms?a=1", "in/Zx81-long-token?k=Qq72")
+        webhook.send(replace(target, address=address), MESSAGE)
+    assert "[redact" in refused.value.message and not any(part in refused.value.message for part in ("Zx81", "Qq72"))
+
+
+def test_a_reply_does_not_repeat_the_password() -> None:
+    box = Mailbox(answers={"AUTH": "535 bad: geheim Z2VoZWlt AHUAZ2VoZWlt"})  # plain, and as LOGIN and PLAIN send it
+    with mailing(box, security="none", user="u", password="geheim") as target:
+        assert "535 bad: [redacted] [redacted] [redacted] " in outcome(target)["answer"]
+
+
 def test_redirects_are_not_followed() -> None:
     with (
         hooked(reply(200)) as (elsewhere, got),

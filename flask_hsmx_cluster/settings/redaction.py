@@ -1,0 +1,77 @@
+"""Finds the secrets in settings and configuration, and removes them from texts that may quote them."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote, unquote, urlsplit
+
+REDACTED = "[redacted]"
+#: A shorter secret is not searched for in free text: every word with these letters would be cut, and reveal it.
+SHORTEST_SECRET = 4
+#: A part of a URL's path or query counts as a token from this length on.
+SHORTEST_TOKEN = 12
+_SECRET_WORDS = r"password|passwd|passphrase|secret|token|api[_-]?key"
+_SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
+#: Forms of secrets that the settings no longer hold, or never did, each with its replacement.
+_FORMS = (
+    (re.compile(r"(://)[^\s/]*@"), rf"\1{REDACTED}@"),
+    (re.compile(r"(https?://[^\s/?]+)[/?][^\s\"']+", re.IGNORECASE), rf"\1/{REDACTED}"),
+    (re.compile(rf"""((?:{_SECRET_WORDS})["']?(?:=|: (?=["']))|--(?:{_SECRET_WORDS}) |Bearer )("[^"]*"|'[^']*'|\S+)""",
+                re.IGNORECASE), rf"\1{REDACTED}"),
+    (re.compile(r"(?<![\w-])[0-9A-Z]{4}(?:-[0-9A-Z]{4}){3,}(?![\w-])"), REDACTED),  # a pairing code
+    (re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY.*", re.DOTALL), REDACTED),
+)  # fmt: skip
+
+
+def secrets_in(data: Any) -> set[str]:
+    """Return the secrets in JSON data, in each form in which a message may quote them."""
+    return {form for secret in _secrets_in(data) if len(secret) >= SHORTEST_SECRET
+            for form in (secret, quote(secret, safe="", errors="replace"), unquote(secret), json.dumps(secret)[1:-1],
+                         base64.b64encode(secret.encode(errors="replace")).decode())}  # fmt: skip
+
+
+def without(text: str, secrets: Collection[str]) -> str:
+    """Return a text without the given secrets."""
+    for secret in sorted((secret for secret in secrets if secret in text), key=len, reverse=True):
+        text = text.replace(secret, REDACTED)
+    return text
+
+
+def redacted(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
+    """Return JSON data without the given secrets, without values of secret keys, and without what looks secret."""
+    if isinstance(data, str):
+        for pattern, replacement in _FORMS[:2]:  # first, while the URLs are whole
+            data = pattern.sub(replacement, data)
+        data = without(data, secrets)
+        for pattern, replacement in _FORMS[2:]:
+            data = pattern.sub(replacement, data)
+        return data.encode(errors="replace").decode()  # a plain str: a Sentence would carry its values along
+    if depth > 20:
+        return REDACTED
+    if isinstance(data, dict):
+        return {key: REDACTED if isinstance(value, str) and _SECRET_KEY.search(str(key))
+                else redacted(value, secrets, depth + 1) for key, value in data.items()}  # fmt: skip
+    return [redacted(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
+
+
+def _secrets_in(data: Any) -> Iterator[str]:
+    """Yield the values of secret keys, and the passwords, paths and queries of URLs."""
+    if isinstance(data, dict):
+        yield from (value for key, value in data.items() if isinstance(value, str) and _SECRET_KEY.search(key))
+        data = list(data.values())
+    if isinstance(data, list | tuple):
+        for item in data:
+            yield from _secrets_in(item)
+    elif isinstance(data, str) and "://" in data:
+        with suppress(ValueError):
+            url = urlsplit(data)
+            yield url.password or ""
+            yield from re.findall(rf"(?:{_SECRET_WORDS})=([^&]+)", url.query)
+            if url.scheme.startswith("http"):  # a server's reply may quote a token without the rest of the URL
+                pieces = re.split("[/&=]", f"{url.path}/{url.query}")
+                yield from (url.path, url.query, *(piece for piece in pieces if len(piece) >= SHORTEST_TOKEN))
