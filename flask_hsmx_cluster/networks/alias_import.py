@@ -354,10 +354,14 @@ def _too_long() -> ChecksFailed:
     return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
 
 
-def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: bool = False) -> Json:
+def add(
+    call: Callable[..., Json], lines: str = "", port: str = "", dry_run: bool = False,
+    confirm_within_s: int | None = None,
+) -> Json:
     """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.
 
     :param call: asks the agent.
+    :param confirm_within_s: save on trial.
     :raises ClusterError: nothing was added.
     """
     held = call("settings")
@@ -366,11 +370,12 @@ def add(call: Callable[..., Json], lines: str = "", port: str = "", dry_run: boo
     ports = call("ports")["ports"]
     found = read(lines, port, {own["name"] for own in ports})
     wanted = edit.added(held["settings"], "aliases", found.rows)
+    on_trial = {} if confirm_within_s is None else {"confirm_within_s": confirm_within_s}  # new to an older agent
     try:
         findings = rules.check(model.from_dict(wanted), {held["node_id"]: ports})
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
-        answer = {} if dry_run else call("propose", settings=wanted, base_revision=held["revision"])
+        answer = {} if dry_run else call("propose", settings=wanted, base_revision=held["revision"], **on_trial)
     except ChecksFailed as error:
         raise ChecksFailed(found.by_line(error.findings, held["settings"])) from None
     warnings = found.by_line((finding for finding in findings if finding.field.startswith("aliases")), held["settings"])

@@ -9,11 +9,22 @@ from typing import IO, TypeVar
 
 import click
 
-from ..cli.base import call, cluster, command, in_force, print_finding, print_json, propose, save, say
+from ..cli.base import (
+    call,
+    cluster,
+    command,
+    in_force,
+    print_finding,
+    print_json,
+    print_unconfirmed,
+    propose,
+    save,
+    say,
+)
 from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
 from ..settings import parsing
-from ..settings.cli import save_change
+from ..settings.cli import confirm_option, save_change
 from ..text import status as text_status
 from ..text.status import unprobed
 from ..translate import gettext as _
@@ -112,13 +123,14 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str, as_json
 @click.argument("file", type=click.File("rb"))
 @click.option("--port", default="", help="Interface for lines that do not name one.")
 @click.option("--dry-run", is_flag=True, help="Show what would be added, and change nothing.")
-def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> None:
+@confirm_option
+def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: int | None, as_json: bool) -> None:
     """Add IP aliases from a file.
 
     Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
-    answer = alias_import.add(call, _text(file), port, dry_run)
+    answer = alias_import.add(call, _text(file), port, dry_run, confirm_within)
     if as_json:
         return print_json(answer)
     if dry_run:
@@ -130,6 +142,7 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, as_json: bool) -> 
         say(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(answer["aliases"])))
         if not answer["delivered"] and len(in_force()["settings"]["nodes"]) > 1:
             say(_("The other gateway is not reachable. It receives the change when it is back."))
+        print_unconfirmed(answer.get("unconfirmed"))
         if answer["unprobed"]:
             say(unprobed(answer["unprobed"]))
     for text in answer["left_out"]:

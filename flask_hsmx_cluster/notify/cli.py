@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from ..cli.base import Function, call, cluster, command, print_json, say
-from ..settings.cli import list_entries, save_change, save_entry
+from ..settings.cli import confirm_option, list_entries, save_change, save_entry
 from ..settings.values import Json
 from . import config
 from .web import TARGETS, describe_state, describe_test, normalised
@@ -54,6 +54,7 @@ def _list(as_json: bool) -> None:
 @click.argument("kind", type=click.Choice(config.KINDS))
 @click.argument("name")
 @_options
+@confirm_option
 def add(**options: Any) -> None:
     """Add a target.
 
@@ -65,6 +66,7 @@ def add(**options: Any) -> None:
 @_notify_command
 @click.argument("name")
 @_options
+@confirm_option
 def change(**options: Any) -> None:
     """Change a target.
 
@@ -75,9 +77,10 @@ def change(**options: Any) -> None:
 
 @_notify_command
 @click.argument("name")
-def remove(name: str, as_json: bool) -> None:
+@confirm_option
+def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
     """Remove a target."""
-    save_change(lambda settings: TARGETS.removed(settings, name), as_json)
+    save_change(lambda settings: TARGETS.removed(settings, name), as_json, confirm_within)
 
 
 @_notify_command

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from ..cli.base import Function, call, cluster, command, print_json, say
-from ..settings.cli import list_entries, save_change, save_entry
+from ..settings.cli import confirm_option, list_entries, save_change, save_entry
 from ..settings.values import Json
 from . import config
 from .web import CONNECTIONS, unknown_state
@@ -50,6 +50,7 @@ def _list(as_json: bool) -> None:
 @_pppoe_command
 @click.argument("name")
 @_options
+@confirm_option
 def add(**options: Any) -> None:
     """Add a connection.
 
@@ -63,6 +64,7 @@ def add(**options: Any) -> None:
 @_pppoe_command
 @click.argument("name")
 @_options
+@confirm_option
 def change(**options: Any) -> None:
     """Change a connection.
 
@@ -73,9 +75,10 @@ def change(**options: Any) -> None:
 
 @_pppoe_command
 @click.argument("name")
-def remove(name: str, as_json: bool) -> None:
+@confirm_option
+def remove(name: str, confirm_within: int | None, as_json: bool) -> None:
     """Remove a connection."""
-    save_change(lambda settings: CONNECTIONS.removed(settings, name), as_json)
+    save_change(lambda settings: CONNECTIONS.removed(settings, name), as_json, confirm_within)
 
 
 @_pppoe_command

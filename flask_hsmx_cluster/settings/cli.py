@@ -32,10 +32,10 @@ from .model import CONFIRM_WITHIN_S
 from .values import Json
 
 
-def save_change(change: Callable[[Json], Json], as_json: bool) -> None:
+def save_change(change: Callable[[Json], Json], as_json: bool, confirm_within: int | None = None) -> None:
     """Apply a change to the current settings, and save the result."""
     held = in_force()
-    save(held, change(held["settings"]), as_json)
+    save(held, change(held["settings"]), as_json, **_how(confirm_within))
 
 
 def save_entry(entries: fields.NamedEntries, options: Json, defaults: Json | None = None) -> None:
@@ -43,9 +43,9 @@ def save_entry(entries: fields.NamedEntries, options: Json, defaults: Json | Non
     given = {key: value for key, value in options.items() if value is not None}
     if given.pop("password_stdin"):  # first: the settings may change while this waits
         given["password"] = read_password()
-    held, as_json = in_force(), given.pop("as_json")
+    held, as_json, how = in_force(), given.pop("as_json"), _how(given.pop("confirm_within", None))
     row = defaults or entries.named(held["settings"], given["name"])
-    save(held, entries.saved(held["settings"], row | given, new=defaults is not None), as_json)
+    save(held, entries.saved(held["settings"], row | given, new=defaults is not None), as_json, **how)
 
 
 def list_entries(
@@ -60,16 +60,19 @@ def list_entries(
             say(text)
 
 
+confirm_option = click.option(
+    "--confirm-within", type=Time("s", click.IntRange(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2])),
+    help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
+)
+
+
 def _how_to_save(function: Function) -> Function:
     """Add the options that save on trial, or not at all."""
     function = click.option("--dry-run", is_flag=True, help="Show what would change; save nothing.")(function)
-    return click.option(
-        "--confirm-within", type=Time("s", click.IntRange(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2])),
-        help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
-    )(function)
+    return confirm_option(function)
 
 
-def _how(confirm_within: int | None, dry_run: bool) -> Json:
+def _how(confirm_within: int | None, dry_run: bool = False) -> Json:
     """Return only the options that were given: an older agent knows neither."""
     return {name: value for name, value in (("confirm_within_s", confirm_within), ("dry_run", dry_run)) if value}
 

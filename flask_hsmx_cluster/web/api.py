@@ -22,7 +22,7 @@ from ..networks import alias_import
 from ..sentence import Sentence
 from ..settings import model as settings
 from ..settings import rest_input
-from ..verbs import ADMINISTER, BOOLEAN, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
+from ..verbs import ADMINISTER, BOOLEAN, CONFIRM_TIME, ROW_FILTER, VERBS, VIEW, Argument, Schema, Verb, choice
 from .access import needs
 from .host_compatibility import complete_body
 from .page import call, json_error
@@ -34,7 +34,7 @@ _ALIAS_ARGUMENTS = {
     "lines": Argument(str, {
         "type": "string", "description": f"A list of IP aliases, or CSV; {alias_import.MAX_LIST} characters at most."}),
     "port": Argument(str, {"type": "string", "description": "The interface of the lines that name none."}).optional(),
-    "dry_run": BOOLEAN.optional(),
+    "dry_run": BOOLEAN.optional(), "confirm_within_s": CONFIRM_TIME,
 }  # fmt: skip
 _ALIASES = Verb("aliases", ADMINISTER, rest="POST aliases",
                 summary="Add a list of IP aliases, or preview it", arguments=_ALIAS_ARGUMENTS)  # fmt: skip

@@ -231,3 +231,61 @@ def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
     assert "Enter the password again" in text(review) and "s3cret" not in review.text
     client.post(f"{PREFIX}/pppoe", data={**hidden(review), "password": "s3cret", "action": "apply"})
     assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"
+
+
+def pressed(page: Any, label: str) -> dict[str, str]:
+    """Return what the first button with a label adds to its form."""
+    button = re.search(rf'<button [^>]*name="(\w+)" value="(\w+)">{label}</button>', page.text)
+    assert button, label
+    return {button[1]: button[2]}
+
+
+@pytest.mark.parametrize(("key", "listed", "add", "entry", "typed"), [
+    ("pppoe", "pppoe", "pppoe", "pppoe/fibre", FIBRE),
+    ("notify", "notifications", "notifications/webhook", "notifications/target/fibre",
+     {"name": "fibre", "address": "https://chat.example/a", "password": "s3cret", "least": "info", "repeat_min": "5",
+      "remind_h": "0", "enabled": "y"}),
+])  # fmt: skip
+def test_entries_are_saved_with_a_way_back(
+    client: Any, world: World, key: str, listed: str, add: str, entry: str, typed: dict[str, str]
+) -> None:
+    def in_force() -> Any:
+        return getattr(world.b.service._cluster.require_heads().applied.settings, key)
+
+    def press(shown_at: str, label: str, path: str, fields: dict[str, str]) -> Any:
+        data = {**fields, **pressed(client.get(f"{PREFIX}/{shown_at}"), label),
+                "base_revision": world.a.service.settings()["revision"]}  # fmt: skip
+        page = client.post(f"{PREFIX}/{path}", data=data, follow_redirects=True)
+        assert "Keep the new settings?" in text(page) and unconfirmed(world)["within_s"] == 60
+        return {"revision": unconfirmed(world)["revision"]}
+
+    client.post(f"{PREFIX}/revisions/confirm", data=press(listed, "Add", add, typed))
+    [added] = in_force()
+    for label, path in (("Save", entry), ("Remove fibre", f"{entry}/remove")):
+        trial = press(entry, label, path, {**typed, "password": "another"})
+        assert in_force() != (added,)
+        client.post(f"{PREFIX}/revisions/revert", data=trial)
+        assert in_force() == (added,) and added.password == "s3cret"
+
+
+def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: World, tmp_path: Path) -> None:
+    def post(address: str, **how: Any) -> Any:
+        return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
+
+    assert post("10.0.0.7").json["revision"] == 3 and unconfirmed(world) is None
+    assert post("10.0.0.8", confirm_within_s=0).status_code == 409
+    assert post("10.0.0.8", confirm_within_s=600).json["unconfirmed"]["revision"] == 4
+    run("settings", "revert")
+    (file := tmp_path / "aliases").write_text("10.0.0.9@lan0")
+    assert "settings confirm" in run("network", "import-aliases", str(file), "--confirm-within", "5min").output
+    assert unconfirmed(world)["within_s"] == 300
+    run("settings", "revert")
+    assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
+
+
+def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
+    for line in ("notify add syslog log --address udp://192.0.2.7", "notify change log --off", "notify remove log",
+                 "pppoe add dsl --port backup0 --user hotel --password-stdin", "pppoe change dsl --off",
+                 "pppoe remove dsl"):  # fmt: skip
+        done = app.test_cli_runner().invoke(args=f"cluster {line} --confirm-within 5min".split(), input="pw\n")
+        assert "settings confirm" in done.output and unconfirmed(world)["within_s"] == 300, done.output
