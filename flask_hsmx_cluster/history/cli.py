@@ -94,7 +94,7 @@ def support(output: Path | None, as_json: bool) -> None:
     """Write one file for support.
 
     It has status, events, settings without secrets, log and versions of both gateways. With --json and without
-    --output it is printed instead.
+    --output it is printed instead. If the agent is down, it has the error, versions and the journal.
     """
     if output is not None and output.exists() and not output.is_file():
         raise RequestRefused(f"{output} is not a regular file.", "Name a file, or print the content with --json.")

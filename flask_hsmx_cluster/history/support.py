@@ -5,10 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import logging
-import platform
-import sqlite3
-import subprocess
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -24,20 +20,18 @@ from ..settings.model import to_dict
 from ..settings.redaction import redacted, secrets_in
 from ..settings.revisions import Revision
 from ..settings.values import Json, write
-from ..version import PROTOCOL, __version__
+from . import machine
 from .config import SUPPORT_PARTS
 from .manager import HistoryManager
 from .timeline import iso
 
-UNIT = "hsmx-cluster-agent"
-#: Log lines kept in memory, and lines read from the journal.
-MEMORY_LINES, JOURNAL_LINES = 500, 3000
-#: Limits in bytes of JSON: of a log, of a page of events, and of any part.
-LOG_BYTES, EVENTS_BYTES, PART_BYTES = 200_000, 400_000, 600_000
+#: Log lines kept in memory.
+MEMORY_LINES = 500
+#: Limits in bytes of JSON: of a page of events, and of any part.
+EVENTS_BYTES, PART_BYTES = 400_000, 600_000
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
 SHOWN_KEYS = ("state_dir", "http_port", "heartbeat_port", "log_level", "synchronous", "conntrack", "own_addresses",
               "firewall", "https")  # fmt: skip
-LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
 
 class RecentLog(logging.Handler):
@@ -66,8 +60,8 @@ class Support:
     ) -> None:  # fmt: skip
         self._cluster, self._rpc, self._history = cluster, rpc, history
         self._parts: dict[str, Callable[[], Any]] = {
-            "versions": self._versions, "status": status, "settings": lambda: without_tokens(settings()),
-            "configuration": self._configuration, "journal": _journal,
+            "versions": lambda: machine.versions(self._cluster.config.firmware_version), "status": status,
+            "settings": lambda: without_tokens(settings()), "configuration": self._configuration, "journal": _journal,
         }  # fmt: skip
         self._former: dict[str, set[str]] = {}  # secrets by revision: parsing many aliases for each part is slow
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
@@ -117,19 +111,6 @@ class Support:
         self._former = former
         return found.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
 
-    def _versions(self) -> Json:
-        from importlib import metadata  # imported late to save memory
-
-        libraries = {}
-        for name in LIBRARIES:
-            with suppress(metadata.PackageNotFoundError):
-                libraries[name] = metadata.version(name)
-        return {
-            "extension": __version__, "protocol": PROTOCOL, "firmware": self._cluster.config.firmware_version,
-            "python": platform.python_version(), "kernel": platform.release(), "machine": platform.machine(),
-            "sqlite": sqlite3.sqlite_version, "libraries": libraries, "clock": iso(time.time()),
-        }  # fmt: skip
-
     def _configuration(self) -> Json:
         config = write(self._cluster.config)
         hidden = sorted(key for key, value in config.items() if value and key not in SHOWN_KEYS)
@@ -142,19 +123,4 @@ def _secrets_of(revision: Revision) -> set[str]:
 
 def _journal() -> Json:
     """Return the unit's journal if it can be read, and the lines in memory."""
-    lines: list[str] = []
-    if logs.to_journal():
-        command = ["journalctl", "--quiet", "--no-pager", "--utc", "--output=short-iso-precise", f"--unit={UNIT}",
-                   f"--lines={JOURNAL_LINES}"]  # fmt: skip
-        with suppress(OSError, subprocess.SubprocessError):
-            done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
-            lines = done.stdout.decode(errors="replace").splitlines()
-    return {"systemd": _tail(lines), "agent": _tail(list(RECENT.lines))}
-
-
-def _tail(lines: list[str]) -> list[str]:
-    size = 0
-    for count, line in enumerate(reversed(lines)):
-        if (size := size + len(json.dumps(line))) > LOG_BYTES:
-            return lines[len(lines) - count :]
-    return lines
+    return {"systemd": machine.journal() if logs.to_journal() else [], "agent": machine.tail(list(RECENT.lines))}

@@ -10,7 +10,7 @@ from flask import Blueprint, Response, abort, render_template, request
 from ..errors import ClusterError
 from ..settings.values import Json
 from ..web.access import needs
-from ..web.page import Answer, call, json_error, page
+from ..web.page import Answer, call, page
 from . import drawing, support_file, text
 from .config import INCIDENT_ID, SPANS
 
@@ -81,11 +81,8 @@ def support() -> Response:
 
 @needs("administer")
 def api_support() -> Response:
-    """Return the same; an error is JSON, too."""
-    try:
-        return support()
-    except ClusterError as error:
-        return json_error(error)
+    """Return the same under the path of the REST API."""
+    return support()
 
 
 def _span() -> str:

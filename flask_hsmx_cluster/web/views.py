@@ -88,7 +88,8 @@ def status_json() -> Answer:
         if request.args.get("seen") == "absent":
             return "", 204
         parts = dict.fromkeys(PARTS, "")
-        parts["headline"] = render_template("hsmx_cluster/parts/absent.html", error=error)
+        parts["headline"] = render_template("hsmx_cluster/parts/absent.html", error=error,
+                                            may=state().allows("administer"))  # fmt: skip
         response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
         response.status_code = 503
         return response

@@ -14,8 +14,8 @@ import pytest
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import user
-from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.history import text
+from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
+from flask_hsmx_cluster.history import machine, text
 
 from ..unit.gateways import World, in_memory, without_real_links
 from ..unit.history.pair import Pair
@@ -102,6 +102,43 @@ def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pai
     response = client.get(f"{PREFIX}/{path}")
     assert response.headers["Content-Disposition"].startswith("attachment; filename=cluster-support-")
     assert [one["status"]["node"]["name"] for one in response.json["gateways"]] == ["gateway-2", "gateway-1"]
+
+
+def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "journal", lambda: ["It failed: Db33pass, Mm55-metrics-0123456789, not a secret"])
+    app = make_app(HSMX_CLUSTER_METRICS_TOKEN="Mm55-metrics-0123456789", OTHER_URL="postgresql://app:Db33pass@db/hotel")
+    client, link = app.test_client(), f'href="{PREFIX}/history/support"'
+    assert link in client.get(f"{PREFIX}/").text
+    assert link in client.get(f"{PREFIX}/status.json?parts=1").json["parts"]["headline"]
+    assert link not in make_app(permission=lambda action: action == "view").test_client().get(f"{PREFIX}/").text
+    printed = json.loads(app.test_cli_runner().invoke(args=["cluster", "support", "--json"]).stdout)
+    for found in (client.get(f"{PREFIX}/history/support").json, client.get(f"{PREFIX}/api/support").json, printed):
+        [own] = found["gateways"]
+        assert found["agent_error"]["code"] == "agent_unavailable" and own["versions"]["firmware"] == "5.2.03"
+        assert own["journal"]["systemd"] == ["It failed: [redacted], [redacted], [redacted]"]
+        assert [one["part"] for one in found["missing"]] == [
+            "everything", "status", "settings", "configuration", "events", "graphs"]
+
+
+def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
+    run: Callable[..., Any], formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(machine, "journal", list)
+    formed.refusals["status"] = RequestRefused("The node store is damaged.")
+    said = run("support", "--output", str(tmp_path / "file")).stdout
+    assert "status. The node store is damaged." in said and "as root: journalctl" in said
+    assert json.loads((tmp_path / "file").read_text())["agent_error"]["message"] == "The node store is damaged."
+
+
+def test_an_agent_that_stops_answering_is_not_asked_again(
+    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(machine, "journal", lambda: ["Killed"])
+    formed.refusals["support_part"] = AgentUnavailable("The agent did not answer within 15 s.")
+    found = client.get(f"{PREFIX}/api/support").json
+    assert [verb for verb, _ in formed.calls] == ["status", "support_part"]
+    assert found["gateways"][0]["journal"]["systemd"] == ["Killed"] and "15 s" in found["agent_error"]["message"]
+    assert ("gateway-b", "events") in {(one["gateway"], one["part"]) for one in found["missing"]}
 
 
 def test_commands_and_rest(run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path) -> None:

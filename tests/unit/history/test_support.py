@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.history import support
+from flask_hsmx_cluster.history import machine, support
 from flask_hsmx_cluster.history.config import SUPPORT_PARTS
 from flask_hsmx_cluster.history.support_file import collect
 from flask_hsmx_cluster.notify.config import Target
@@ -75,7 +75,7 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
     logging.getLogger("flask_hsmx_cluster.test").error("It failed", exc_info=ValueError(" ".join(quoted)))
     monkeypatch.setattr(support.logs, "to_journal", lambda: True)
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
-    monkeypatch.setattr(support.subprocess, "run", lambda *_, **__: journal)
+    monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
     found = collected(pair)
     whole = json.dumps(with_keys(found))
     for secret in ("Zx81", "Qq72", "Kk91", "Mm55", "Pp17", "33pass", "Rr08", *quoted[7:10], "Oo44", "Uu26", "Ww63",

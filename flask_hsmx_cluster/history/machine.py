@@ -1,0 +1,54 @@
+"""The parts of the support file that any process on a gateway can read: versions and the agent's journal."""
+
+from __future__ import annotations
+
+import json
+import platform
+import sqlite3
+import subprocess
+import time
+from contextlib import suppress
+
+from ..settings.values import Json
+from ..version import PROTOCOL, __version__
+from .timeline import iso
+
+UNIT = "hsmx-cluster-agent"
+JOURNAL_LINES = 3000
+#: Limit of a log, bytes of JSON.
+LOG_BYTES = 200_000
+LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
+
+
+def versions(firmware: str) -> Json:
+    from importlib import metadata  # imported late to save memory
+
+    libraries = {}
+    for name in LIBRARIES:
+        with suppress(metadata.PackageNotFoundError):
+            libraries[name] = metadata.version(name)
+    return {
+        "extension": __version__, "protocol": PROTOCOL, "firmware": firmware,
+        "python": platform.python_version(), "kernel": platform.release(), "machine": platform.machine(),
+        "sqlite": sqlite3.sqlite_version, "libraries": libraries, "clock": iso(time.time()),
+    }  # fmt: skip
+
+
+def journal() -> list[str]:
+    """Return the last lines of the unit's journal; none if this user may not read it."""
+    command = ["journalctl", "--quiet", "--no-pager", "--utc", "--output=short-iso-precise", f"--unit={UNIT}",
+               f"--lines={JOURNAL_LINES}"]  # fmt: skip
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return []
+    return tail(done.stdout.decode(errors="replace").splitlines())
+
+
+def tail(lines: list[str]) -> list[str]:
+    """Return the last lines that fit into the limit."""
+    size = 0
+    for count, line in enumerate(reversed(lines)):
+        if (size := size + len(json.dumps(line))) > LOG_BYTES:
+            return lines[len(lines) - count :]
+    return lines
