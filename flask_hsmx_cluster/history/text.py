@@ -6,7 +6,7 @@ from datetime import datetime
 
 from ..sentence import Sentence
 from ..settings.values import Json
-from ..text.status import duration, link_name, size
+from ..text.status import duration, link_name, milliseconds, size
 from ..translate import format_time, ngettext, number
 from ..translate import gettext as _
 
@@ -101,12 +101,6 @@ def relative(event: Json, incident: Json) -> str:
 
 def seconds_between(since: str, until: str) -> float:
     return (datetime.fromisoformat(until) - datetime.fromisoformat(since)).total_seconds()
-
-
-def milliseconds(ms: float) -> str:
-    if ms < 1000:
-        return f"{number(ms)} ms"
-    return f"{number(ms / 1000, 1)} s" if ms < 60_000 else duration(ms / 1000)
 
 
 def metrics() -> dict[str, tuple[str, str]]:

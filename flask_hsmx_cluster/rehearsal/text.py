@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from ..settings.values import Json
+from ..text.status import milliseconds
 from ..translate import format_time, local_time, ngettext, number
 from ..translate import gettext as _
 from .sheet import STEPS
@@ -46,12 +47,6 @@ def who(sheet: Json) -> str:
     if sheet["weekly"]:
         return _("Weekly, allowed by %(name)s", name=sheet["by"]) if sheet["by"] else _("Weekly")
     return sheet["by"] or _("An administrator")
-
-
-def milliseconds(value: float) -> str:
-    if value >= 10_000:
-        return _("%(number)s s", number=number(value / 1000, 1))
-    return _("%(number)s ms", number=number(value, 1 if value < 100 else 0))
 
 
 def outage(found: Json) -> Line:

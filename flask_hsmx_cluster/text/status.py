@@ -81,12 +81,12 @@ def duration(seconds: float | None) -> str:
 
 
 def milliseconds(value: float | None) -> str:
-    """Return a short time: ``0.3 ms``, ``45 ms``, ``2.1 s``."""
+    """Return a short time: ``0.3 ms``, ``45 ms``, ``2.1 s``, ``1 min 5 s``."""
     if value is None:
         return "–"
-    if value < 10:
-        return f"{number(value, 1)} ms"
-    return f"{value:.0f} ms" if value < 1000 else duration(value / 1000)
+    if round(value) < 1000:
+        return f"{number(value, 1 if value < 10 and value % 1 else 0)} ms"
+    return f"{number(value / 1000, 1)} s" if value < 60_000 else duration(value / 1000)
 
 
 def size(count: int) -> str:

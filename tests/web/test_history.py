@@ -16,6 +16,8 @@ import flask_hsmx_cluster
 from flask_hsmx_cluster import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
+from flask_hsmx_cluster.rehearsal import text as rehearsal_text
+from flask_hsmx_cluster.text import status as status_text
 
 from ..unit.gateways import World, in_memory, without_real_links
 from ..unit.history.pair import Pair
@@ -162,6 +164,12 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
     assert "alarm_path" not in page and "of_a_later_version" not in page
     assert "Event 70" in client.get(PREFIX + "/events?before=71").text
     assert client.get(PREFIX + "/events?before=drop%20table").status_code == 200
+
+
+def test_short_times_are_written_in_one_way() -> None:
+    assert text.milliseconds is rehearsal_text.milliseconds is status_text.milliseconds
+    assert [text.milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
+        "–", "0.3 ms", "3 ms", "45 ms", "1.0 s", "2.1 s", "1 min 5 s"]
 
 
 def test_every_kind_of_event_has_a_title() -> None:
