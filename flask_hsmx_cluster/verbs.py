@@ -165,6 +165,7 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
          {"settings": _SETTINGS.optional(nullable=True)}, patient=True),
     Verb("propose", ADMINISTER, 45, "POST settings", "Change the settings",
          {"settings": _SETTINGS, "base_revision": _REVISION, **_HOW_TO_SAVE}, signal=_SAVED),
+    Verb("trial", VIEW),
     Verb("confirm_settings", ADMINISTER, 10, "POST settings/confirm", "Keep the unconfirmed settings",
          {"revision": _REVISION.optional()}),
     Verb("revert_settings", ADMINISTER, 45, "POST settings/revert", "Undo the unconfirmed settings now",

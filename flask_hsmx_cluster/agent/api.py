@@ -60,6 +60,9 @@ class AgentAPI(AgentStatus, DataVerbs):
     def revisions(self, limit: int = 10, before: int | None = None) -> dict[str, Any]:
         return self._settings.revisions(limit, before)
 
+    def trial(self) -> dict[str, Any]:
+        return self._settings.trials.status()
+
     def ports(self) -> dict[str, Any]:
         return {"ports": self._heartbeat.ports()}
 

@@ -241,8 +241,7 @@ def restore_revision(number: int) -> Answer:
 @needs("view")
 def revision_trial() -> Answer:
     """Return whether settings wait for their confirmation; the banner polls this."""
-    cluster = call("status")["cluster"] or {}
-    return jsonify(unconfirmed=cluster.get("unconfirmed"), reverted=cluster.get("reverted"))
+    return jsonify(call("trial"))
 
 
 @needs("administer")

@@ -171,6 +171,9 @@ class FakeAgent(RehearsalVerbs):
             "changed_at": "2030-05-06T07:08:09+00:00", "same_as_in_force": True, "obstacle": "", "compared_with": None,
             "differences": [], "more_differences": 0}]}
 
+    def verb_trial(self) -> Json:
+        return {"unconfirmed": None, "reverted": None}
+
     def verb_ports(self) -> Json:
         return {"ports": self.ports}
 

@@ -84,6 +84,14 @@ def test_review_save_and_confirm(client: Any, world: World) -> None:
     assert "Keep the new settings?" not in text(done) and unconfirmed(world) is None
 
 
+def test_the_banner_polls_the_trial_alone(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    client.post(f"{PREFIX}/", data={**FORM, "action": "apply"})
+    monkeypatch.setattr(world.a.service, "status", None)
+    assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
+    world.b.service.confirm_settings()
+    assert client.get(f"{PREFIX}/revisions/trial.json").json == {"unconfirmed": None, "reverted": None}
+
+
 def test_a_plain_post_saves_for_good(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**FORM, "action": "save"})
     assert hold_s(world.b) == 9 and unconfirmed(world) is None
