@@ -42,6 +42,7 @@ CREATE TABLE event (gateway INTEGER, id INTEGER, at REAL, kind TEXT, severity TE
 CREATE TABLE sample (gateway INTEGER, id INTEGER, at REAL, role TEXT, peer_role TEXT, off_since REAL, edge INTEGER,
                      rtt_ms REAL, loss_percent REAL, lag_bytes INTEGER, kept_bytes INTEGER,
                      PRIMARY KEY (gateway, id)) WITHOUT ROWID;
+CREATE TABLE cluster (id TEXT, node TEXT, after INTEGER);
 PRAGMA user_version = 1;
 COMMIT;
 """
@@ -86,6 +87,17 @@ class Head(NamedTuple):
         return f"{self.node[:8]}-{self.id}"
 
 
+class Membership(NamedTuple):
+    """The cluster whose history the file holds.
+
+    :param after: the last event of this gateway, ``node``, from before it came to that cluster.
+    """
+
+    cluster: str = ""
+    node: str = ""
+    after: int = 0
+
+
 class Archive:
     """Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
 
@@ -121,6 +133,21 @@ class Archive:
         """Drop the rows after an id: the gateway's own file was restored from a backup, and it uses the ids again."""
         self._rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
+
+    def membership(self) -> Membership:
+        return next(map(Membership._make, self._rows("SELECT id, node, after FROM cluster")), Membership())
+
+    def enter(self, membership: Membership) -> None:
+        """Store the present cluster. If the file held another cluster's history, drop that."""
+
+        def write(db: sqlite3.Connection) -> None:
+            if db.execute("DELETE FROM cluster").rowcount:
+                for table in (*KEPT, "gateway"):
+                    db.execute(f"DELETE FROM {table}")
+            db.execute("INSERT INTO cluster VALUES (?, ?, ?)", membership)
+            self.changes += 1
+
+        self._use(write)
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return id and time of a gateway's last row; zeros if it has none."""

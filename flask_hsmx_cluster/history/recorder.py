@@ -16,7 +16,7 @@ from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
 from ..settings.values import Json, between, max_length, read
-from .archive import KEPT, LATEST, Archive, Sample, Table
+from .archive import KEPT, LATEST, Archive, Membership, Sample, Table
 
 SAMPLE_INTERVAL_S = 60.0
 #: A longer pause between two samples means that the agent did not run, s.
@@ -77,6 +77,7 @@ class Recorder:
         self._recorded = -1  # the node store's count of events at the last sample
         self._copied = (-1, -1)  # that count, and the archive's, when all own events were in the archive
         self._node, self._inherited = "", 0  # this gateway's id, and the last event from before it had that id
+        self._membership: Membership | None = None  # as in the archive
         self.pending: deque[Sample] = deque(maxlen=MAX_PENDING)
         rpc.handle("history", self._answer)
 
@@ -127,9 +128,10 @@ class Recorder:
         """Copy new events from the node store. Return whether none is left."""
         store, node, recorded = self._cluster.store, self._cluster.node_id, self._cluster.store.recorded
         self._follow_identity()
+        former = self._follow_cluster()
         if (recorded, self._archive.changes) == self._copied:
             return True
-        after = max(self._archive.newest("event", node)[0], self._inherited)
+        after = max(self._archive.newest("event", node)[0], self._inherited, former)
         newest = next((event["id"] for event in store.events(1)), 0)
         if newest < after:
             self._archive.rewind("event", node, newest)
@@ -151,6 +153,22 @@ class Recorder:
                 for table in KEPT:
                     self._archive.rewind(table, self._node, 0)
             self._node = node
+
+    def _follow_cluster(self) -> int:
+        """Begin the history anew in another cluster. Return this gateway's last event of a former cluster, or 0."""
+        with self._lock:
+            heads, node = self._cluster.heads(), self._cluster.node_id
+            known = self._membership = self._membership or self._archive.membership()
+            if heads is not None and (cluster := heads.applied.settings.cluster_id) != known.cluster:
+                # Nothing was copied since the change. Events up to leaving may not have been copied either.
+                copied, latest = self._archive.newest("event", node)[0], self._cluster.store.events(STORE_PAGE)
+                former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
+                after = max(former, default=copied) if known.cluster else 0
+                self._archive.enter(Membership(cluster, node, after))
+                if known.cluster:
+                    self._edge_at = -math.inf  # a lane begins at an edge
+                known = self._membership = Membership(cluster, node, after)
+            return known.after if known.node == node else 0
 
     # The other gateway ----------------------------------------------------------------------------------
 

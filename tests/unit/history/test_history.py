@@ -16,7 +16,7 @@ from flask_hsmx_cluster.history import archive, timeline
 from flask_hsmx_cluster.history.archive import Archive, Head, Sample
 from flask_hsmx_cluster.sentence import Sentence
 
-from ..gateways import ENDS_OF_B
+from ..gateways import ENDS_OF_B, settings_of_one
 from .pair import NOON, Pair
 
 THOROUGH = pytest.mark.thorough
@@ -206,6 +206,29 @@ def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: 
     for name in "AB":
         stalls = [head.node for head in file_of(pair, name).heads() if head.kind == "stall"]
         assert stalls == [world.a.store.node_id] * 2
+
+
+@pytest.mark.parametrize("same_cluster", [False, True])
+def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, same_cluster: bool) -> None:
+    world = pair.world
+    pair.record("A", "stall", "warning", "Copied")
+    pair.run(1)
+    pair.record("B", "stall", "warning", "Not copied yet")
+    world.b.service.leave()
+    if not same_cluster:
+        world.a.service.leave()
+        world.a.service.create(settings_of_one())
+    world.b.service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
+    pair.record("B", "stall", "warning", "After the join")
+    for _ in range(2):
+        pair.run(2)
+        for name in "AB":
+            kinds = [head.kind for head in file_of(pair, name).heads()]
+            assert kinds.count("stall") == (3 if same_cluster else 1) and "joined" in kinds
+            assert {lane[-1] for lane in states(pair, name).values()} == {"active", "passive"}
+        world.restart("B")
+        pair.hear("B")
+    assert "Not copied yet" in [event["text"] for event in pair.ask("B", "events")["events"]]
 
 
 def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
