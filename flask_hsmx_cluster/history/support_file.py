@@ -85,7 +85,7 @@ def _add_without_agent(found: Json, failure: ClusterError) -> None:
     """Add the agent's error, and those missing parts of this gateway that this process can read itself."""
     own, secrets, added = found["gateways"][0], _secrets(), {}
     if own["versions"] is None:
-        added["versions"] = machine.versions(state().config.firmware_version)
+        added["versions"] = redacted(machine.versions(_firmware()), secrets)
     if own["journal"] is None and (lines := machine.journal()):
         added["journal"] = {"systemd": redacted(lines, secrets), "agent": []}
         found["note"] += f" {NOT_SEARCHED}"
@@ -98,11 +98,18 @@ def _add_without_agent(found: Json, failure: ClusterError) -> None:
     found["missing"] = redacted(missing, secrets)
 
 
+def _firmware() -> str:
+    try:
+        return state().config.firmware()
+    except ClusterError as error:  # this may be why the agent does not start
+        return error.message
+
+
 def _secrets() -> set[str]:
     """Return the secrets of the app's configuration. The journal may quote them, if the app failed to load."""
     config = {key: value for key, value in current_app.config.items() if isinstance(value, str)}
     found = secrets_in([config, {"secret": current_app.secret_key}])
-    with suppress(ClusterError):  # this may be why the agent does not start
+    with suppress(ClusterError):
         found |= secrets_in(state().database_url())
     return found
 

@@ -122,6 +122,13 @@ def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: p
             "everything", "status", "settings", "configuration", "events", "graphs"]
 
 
+def test_the_support_file_asks_the_host_for_its_version(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "journal", list)
+    for version, told in ((lambda: "6.0", "6.0"), (lambda: 1 / 0, "cannot be had")):
+        found = make_app(firmware_version=version).test_client().get(f"{PREFIX}/api/support").json
+        assert told in found["gateways"][0]["versions"]["firmware"]
+
+
 def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
     run: Callable[..., Any], formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
