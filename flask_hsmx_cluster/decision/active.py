@@ -217,19 +217,19 @@ class Active:
     def watch_health(self) -> None:
         """Fail over to a healthier peer, and unblock causes that the active gateway no longer has."""
         core = self.core
-        if not core.health.causes and not core.damping.in_vain:
+        if not core.health.causes and not core.damping.uncured:
             self._worse_since = None
             return
         if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
             core.health.forget((REFUSED.kind,))  # the kernel may be asked again
         if core.role is Role.ACTIVE:
             seen = (index for index, port in enumerate(core.peer_ports()) if port.answered)
-            core.damping.in_vain -= {Cause(CauseKind.UNSEEN, index) for index in seen}
+            core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in seen}
         if core.now - core.since > 10:
             if core.role is Role.ACTIVE:
-                core.damping.in_vain &= core.health.causes
+                core.damping.uncured &= core.health.causes
             elif core.peer is not None and core.peer.role is Role.ACTIVE:
-                core.damping.in_vain &= core.peer.causes
+                core.damping.uncured &= core.peer.causes
         self.move_for_health()
 
     def move_for_health(self) -> None:
@@ -259,7 +259,7 @@ class Active:
         blocked = core.damping.blocked(core.now) - core.lan.heard_there_only()
         restarting = core.health.restarting(core.now)
         mine, theirs = frozenset(core.health.causes) - blocked - restarting, core.lan.peer_causes() - restarting
-        mine -= {cause for cause in asked if core.health.mended(cause)}
+        mine -= {cause for cause in asked if core.health.recovering(cause)}
         if not mine or not tables.healthier(mine, theirs):
             self._worse_since = None
             return False

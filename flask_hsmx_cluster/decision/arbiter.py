@@ -21,7 +21,7 @@ MAX_ANSWER_S = 1.0
 #: first, so it asks later.
 CARRIER_S = 0.015
 #: Minimum gap between two probe rounds of the peer, s. A round that lasts ``UNHEARD_S`` was not answered.
-BURST_S = 0.1
+ROUND_S = 0.1
 UNHEARD_S = 0.011
 #: The phases in which a passive gateway may need the arbiter.
 IN_DOUBT = (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING)
@@ -36,7 +36,7 @@ class Arbiter:
         self.granted_at = -NEVER  #: send time of the last granted request
         self.echoed_at = -NEVER  #: send time of the last message that the peer echoed
         self._word_at = self._asked_at = self._carrier_at = -NEVER
-        self._burst_at = self._probed_at = -NEVER  #: first and last probe of the peer's last probe round
+        self._round_at = self._probed_at = -NEVER  #: first and last probe of the peer's last probe round
         self._turn = 0
         self._open = False  #: a request is pending
         self._used = False  #: the arbiter may hold a grant for this gateway
@@ -93,7 +93,7 @@ class Arbiter:
         if core.peer_at is None or not core.peer_fresh():
             return True
         cut = self._carrier_at > core.peer_at and core.now >= self._carrier_at + CARRIER_S
-        unheard = self.echoed_at < self._burst_at < self._probed_at - UNHEARD_S
+        unheard = self.echoed_at < self._round_at < self._probed_at - UNHEARD_S
         return cut or unheard or core.now - self.echoed_at > timing.proof_s / 2
 
     def settled(self) -> bool:
@@ -133,8 +133,8 @@ class Arbiter:
     def heard(self, kind: MessageType, echo_at: float | None) -> None:
         """Record a message of the peer. ``echo_at`` is the send time of the message that it echoes."""
         if kind is MessageType.PROBE:
-            if self.core.now - self._probed_at > BURST_S:
-                self._burst_at = self.core.now
+            if self.core.now - self._probed_at > ROUND_S:
+                self._round_at = self.core.now
             self._probed_at = self.core.now
         if echo_at is not None:
             self.echoed_at = max(self.echoed_at, echo_at)

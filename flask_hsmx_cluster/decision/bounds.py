@@ -140,14 +140,14 @@ def tail_s(site: Site) -> float:
     return min(max(4 * site.message_s, MIN_TAIL_S), MAX_TAIL_S)
 
 
-def burst_s(site: Site) -> float:
+def probing_s(site: Site) -> float:
     """A whole probe round, the wait for its last answer included."""
     timing = site.timing
-    return (timing.burst_probes - 1) * (timing.burst_spacing_s + site.late_s) + tail_s(site) + site.late_s
+    return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + tail_s(site) + site.late_s
 
 
-def burst(site: Site) -> Step:
-    return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", burst_s(site))
+def probing(site: Site) -> Step:
+    return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probing_s(site))
 
 
 def ready(site: Site) -> tuple[Step, ...]:
@@ -169,7 +169,7 @@ def unanswered(site: Site) -> Step:
     timing = site.timing
     seconds = (
         OVERDUE_PROBE_INTERVAL_S
-        + max(timing.burst_probes - 2, 0) * (timing.burst_spacing_s + site.late_s)
+        + max(timing.round_probes - 2, 0) * (timing.probe_spacing_s + site.late_s)
         + 2 * (tail_s(site) + site.late_s)
     )
     formula = "75 ms + (failed probes − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
@@ -198,21 +198,22 @@ def as_long_as_it_lasts(why: str) -> Step:
 
 
 def _power_off(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF, (), (message(site), silence(site), burst(site), *ready(site)))
+    return Bound(Fault.POWER_OFF, (), (message(site), silence(site), probing(site), *ready(site)))
 
 
 def _power_off_direct(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier(site), burst(site), *ready(site)))
+    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier(site), probing(site), *ready(site)))
 
 
 def _power_blink(site: Site) -> Bound:
     """The rebooted gateway listens. Its peer probes the addresses and claims first."""
-    none = (message(site), silence(site), burst(site), heartbeats(site, 4, "peer discovery"), burst(site), *ready(site))
+    discovery = heartbeats(site, 4, "peer discovery")
+    none = (message(site), silence(site), probing(site), discovery, probing(site), *ready(site))
     return Bound(Fault.POWER_BLINK, (), none)
 
 
 def _power_off_after_stall(site: Site) -> Bound:
-    patience_s = max(site.timing.lease_s, silence(site).seconds + burst_s(site))
+    patience_s = max(site.timing.lease_s, silence(site).seconds + probing_s(site))
     patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
     return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message(site), patience, *ready(site)))
 
@@ -232,7 +233,7 @@ def _agent_thawed(site: Site) -> Bound:
 
 
 def _pause(site: Site) -> Bound:
-    return Bound(Fault.PAUSE, _both_notice(site), (message(site), silence(site), burst(site), *ready(site)))
+    return Bound(Fault.PAUSE, _both_notice(site), (message(site), silence(site), probing(site), *ready(site)))
 
 
 def _both_notice(site: Site) -> tuple[Step, ...]:
@@ -277,14 +278,14 @@ def _boot_together(site: Site) -> Bound:
 def _boot_alone(site: Site) -> Bound:
     timing = site.timing
     listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
-    again_s = max(timing.lease_s / 4, timing.burst_probes / WAIT_PROBES_PER_S) + min(
+    again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
         timing.interval_s, PROBE_INTERVAL_S
     )
     none = (Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen",
                  listen_s),
             Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat",
                  again_s),
-            burst(site), *ready(site))
+            probing(site), *ready(site))
     return Bound(Fault.BOOT_ALONE, (), none)
 
 

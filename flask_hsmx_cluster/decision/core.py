@@ -103,7 +103,7 @@ class Core:
         if self.start.claim:
             self.claim(Sentence("it created the cluster"), ())
         elif self.start.adopt is not None:
-            self.passive.begin_burst(Sentence("its agent was restarted while the virtual IPs were still leased"))
+            self.passive.begin_probing(Sentence("its agent was restarted while the virtual IPs were still leased"))
 
     # Called by the agent - -------------------------------------------------------------------------------
 
@@ -127,8 +127,8 @@ class Core:
         else:
             self.alike = {plan.revision}
             self.reset_probe_counts()
-            if (burst := self.passive.burst) is not None:  # it probed the old addresses
-                burst.sent, burst.started, burst.next_at = 0, now, now
+            if (probing := self.passive.probing) is not None:  # it probed the old addresses
+                probing.sent, probing.started, probing.next_at = 0, now, now
         self.active.next_renew = min(self.active.next_renew, now + plan.timing.renew_s)
         self._next_beat = min(self._next_beat, now + plan.timing.interval_s)
 
@@ -240,7 +240,7 @@ class Core:
             return []
         self.now = max(self.now, now)
         timing = self.plan.timing
-        self.passive.burst = self.passive.hold = self.passive.granted = None
+        self.passive.probing = self.passive.hold = self.passive.granted = None
         self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
         self.note("late", "warning", Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
                   (Sentence("the agent resets its timers and waits for heartbeats before it acts"),))
@@ -392,7 +392,7 @@ class Core:
         self.renewed_at = None
         self.active.stop_renewing()
         self.active.out_of_hold = False
-        self.passive.burst = self.passive.hold = None
+        self.passive.probing = self.passive.hold = None
         self.passive.wait_logged = False
         if not keep_handover:
             self.active.end_handover(False, Sentence("This gateway became passive: %(why)s", why=why))
@@ -424,7 +424,7 @@ class Core:
                 return
             term = self.terms.take()
         self.role, self.phase, self.term, self.why, self.since = Role.ACTIVE, Phase.LEADING, term, why, self.now
-        self.passive.burst = self.passive.hold = self.passive.granted = None
+        self.passive.probing = self.passive.hold = self.passive.granted = None
         self.passive.settled = True
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
         self.active.out_of_hold = out_of_hold
@@ -448,7 +448,7 @@ class Core:
                   Sentence("This gateway cannot become active: the term counter is exhausted"),
                   (Sentence("remove both gateways from the cluster and create it again to reset the counter"),))
         self.phase = Phase.WAITING
-        self.passive.burst = self.passive.hold = self.passive.granted = None
+        self.passive.probing = self.passive.hold = self.passive.granted = None
         self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_AGAIN_S
 
     def _forget_peer(self) -> None:
@@ -527,7 +527,7 @@ class Core:
         """Return how many consecutive unanswered probes count as silence."""
         to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
         lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
-        return tables.questions(lost, self.plan.timing.burst_probes)
+        return tables.questions(lost, self.plan.timing.round_probes)
 
     def silence_words(self) -> str:
         if self.peer_at is None:

@@ -28,7 +28,7 @@ FORMER_MAC_S = 10.0
 ALONE_AFTER_S, ALONE_FRESH_S = 0.1, 10.0
 #: The peer's report on a port is ignored for this long plus three heartbeats after it was cut off, s. It probes every
 #: 0.5 s, and has had no answer yet.
-MENDED_S = 0.6
+RECOVERY_S = 0.6
 #: Frames this soon after the last answer prove nothing, s: two probes. A port that hears again needs time for one probe
 #: and its answer, s.
 STILL_ANSWERED_S, ASKED_AGAIN_S = 1.0, 0.6
@@ -275,7 +275,7 @@ class PortEvidence:
 
     def peer_was_cut_off(self, now: float, interval_s: float) -> bool:
         """Return whether the peer's end is broken, or was until a moment ago."""
-        return now - self.cut_off_at < 3 * interval_s + MENDED_S
+        return now - self.cut_off_at < 3 * interval_s + RECOVERY_S
 
     def heard(self, now: float) -> None:
         """Record that this port receives frames."""

@@ -64,8 +64,8 @@ class Lan:
                 core.do(Announce())
         if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
             core.arbiter.carrier_lost()
-            if core.phase is Phase.FOLLOWING and core.passive.burst is None:
-                core.passive.begin_burst(Sentence("%(port)s lost its carrier", port=event.port), sure=True)
+            if core.phase is Phase.FOLLOWING and core.passive.probing is None:
+                core.passive.begin_probing(Sentence("%(port)s lost its carrier", port=event.port), sure=True)
 
     def address_seen(self, event: AddressSeen) -> None:
         """Handle an answer for a virtual IP, from the peer or a foreign device."""

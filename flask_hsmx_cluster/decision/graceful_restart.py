@@ -163,7 +163,7 @@ class Restart:
             core.note("peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
                       (Sentence("it keeps the virtual IPs for up to %(seconds)s s",
                                 seconds=f"{self.peer_until - core.now:.0f}"),))
-            core.passive.burst = None
+            core.passive.probing = None
             core.passive.begin_hold()
         return True
 

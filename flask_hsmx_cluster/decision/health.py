@@ -35,7 +35,7 @@ class Health:
             self.causes.discard(cause)
             self._good_since.pop(cause)
 
-    def mended(self, cause: Cause) -> bool:
+    def recovering(self, cause: Cause) -> bool:
         """Return whether a cause counts only because it has not been gone for long enough."""
         return cause in self._good_since
 
@@ -43,7 +43,7 @@ class Health:
         """Return the causes to ignore as a possible restart: the database has just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
         lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_AWAY_S
-        return frozenset({cause} & self.causes if lately or self.mended(cause) else ())
+        return frozenset({cause} & self.causes if lately or self.recovering(cause) else ())
 
     def forget(self, kinds: Collection[CauseKind]) -> None:
         """Drop causes whose meaning has changed. Those that still apply are reported again."""
@@ -60,8 +60,8 @@ class FailoverDamping:
     not_before: float = float("-inf")
     _last: int = 0  #: weight of the last failover's cause; a heavier cause does not wait
     #: causes that a failover may not have cured; ignored until the active gateway is free of them
-    in_vain: frozenset[Cause] = frozenset()
-    _in_vain_until: float = float("-inf")
+    uncured: frozenset[Cause] = frozenset()
+    _uncured_until: float = float("-inf")
 
     def moved(self, now: float, causes: frozenset[Cause]) -> None:
         """Record a health failover, on both gateways. ``causes`` are those of the formerly active one."""
@@ -70,13 +70,13 @@ class FailoverDamping:
         self.wait_s = min(max(MOVE_WAIT_S, self.wait_s * 2), MAX_MOVE_WAIT_S)
         self.not_before = now + self.wait_s
         self._last = _gravity(causes)
-        self.in_vain = common_causes(causes)
-        self._in_vain_until = self.not_before if self.wait_s < MAX_MOVE_WAIT_S else float("inf")
+        self.uncured = common_causes(causes)
+        self._uncured_until = self.not_before if self.wait_s < MAX_MOVE_WAIT_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
         """Reset after an operator's failover. The causes present at that time do not move the role back."""
         self.wait_s, self.not_before = 0.0, float("-inf")
-        self.in_vain, self._in_vain_until = common_causes(causes), float("inf")
+        self.uncured, self._uncured_until = common_causes(causes), float("inf")
 
     def blocked(self, now: float) -> frozenset[Cause]:
         """Return the causes for which the role does not move now.
@@ -84,9 +84,9 @@ class FailoverDamping:
         An unseen address is retried on the peer, because guests have no gateway meanwhile. An address that both kernels
         refuse or both firewalls drop is a configuration error, which no failover cures.
         """
-        if now < self._in_vain_until:
-            return self.in_vain
-        return frozenset(cause for cause in self.in_vain if cause.kind is not CauseKind.UNSEEN)
+        if now < self._uncured_until:
+            return self.uncured
+        return frozenset(cause for cause in self.uncured if cause.kind is not CauseKind.UNSEEN)
 
     def allows(self, now: float, causes: Collection[Cause] = ()) -> bool:
         """Return whether the role may move for these causes now."""

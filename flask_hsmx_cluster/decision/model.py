@@ -221,8 +221,8 @@ class Timing:
     """Intervals, in seconds, derived from the advanced settings."""
 
     interval_s: float = 0.1
-    burst_probes: int = 5
-    burst_spacing_s: float = 0.006
+    round_probes: int = 5
+    probe_spacing_s: float = 0.006
     lease_s: float = 2.0
     boot_hold_s: float = 3.0
     #: how much longer a gateway that starts alone listens if its data may be older; NEVER: forever

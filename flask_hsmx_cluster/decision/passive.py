@@ -92,7 +92,7 @@ class Passive:
         self.core = core
         self.listen_until = self.boot_until = listen_until
         self.adopting = adopting
-        self.burst: ProbeRound | None = None
+        self.probing: ProbeRound | None = None
         self.hold: LeaseWait | None = None
         self.next_probe = core.began
         self.peer_lease_until = core.began
@@ -109,8 +109,8 @@ class Passive:
         core = self.core
         if self.granted:
             return core.now
-        if self.burst:
-            return NEVER if self.burst.waits else self.burst.next_at
+        if self.probing:
+            return NEVER if self.probing.waits else self.probing.next_at
         if self.hold:
             return self.hold.next_probe
         if core.phase is Phase.LISTENING:
@@ -146,8 +146,8 @@ class Passive:
             self.granted = None
             if core.active.handover and core.active.handover.granted:
                 core.active.end_handover(True, Sentence("%(peer)s is active", peer=core.plan.peer_name))
-            if self.burst and self.burst.heard:
-                self.burst = None
+            if self.probing and self.probing.heard:
+                self.probing = None
             if self.adopting is not None:
                 self.adopting = None
                 core.takeover.release()
@@ -161,7 +161,7 @@ class Passive:
             self.ready_until = -NEVER
             self.granted = beat  # used after all input is read: the peer may have withdrawn it
         elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
-            self.begin_burst(Sentence("it announced that its agent was stopping"), sure=True)
+            self.begin_probing(Sentence("it announced that its agent was stopping"), sure=True)
 
     def _take(self, grant: Heartbeat) -> None:
         core = self.core
@@ -205,8 +205,8 @@ class Passive:
         if self.granted:
             self._take(self.granted)
             return
-        if self.burst:
-            self._burst_step(self.burst)
+        if self.probing:
+            self._probing_step(self.probing)
             return
         if self.hold:
             self._hold_step(self.hold)
@@ -220,12 +220,12 @@ class Passive:
                 return
             core.phase, self.settled = Phase.FOLLOWING, True
             if not core.peer_fresh():
-                self.begin_burst(Sentence("no heartbeat arrived during the start-up delay"))
+                self.begin_probing(Sentence("no heartbeat arrived during the start-up delay"))
                 return
         if not core.peer_fresh():
             if core.phase is Phase.WAITING and core.now < self.wait_until:
                 return
-            self.begin_burst(core.silence_words())
+            self.begin_probing(core.silence_words())
         elif self._tie_is_ripe():
             self._break_tie()
 
@@ -251,7 +251,7 @@ class Passive:
         theirs = Standing.of(core.peer, core.plan.peer)
         if core.peer.listening:
             if core.now >= self.ask_listener_at and tables.goes_before_a_listener(mine, theirs):
-                self.begin_burst(Sentence("%(peer)s had restarted and was still in its start-up delay",
+                self.begin_probing(Sentence("%(peer)s had restarted and was still in its start-up delay",
                                           peer=core.plan.peer_name),
                                  sure=True, heard=True)
             return
@@ -273,51 +273,51 @@ class Passive:
         """Return how long the loser of a tie waits for the winner to claim."""
         return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
 
-    def begin_burst(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
+    def begin_probing(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
         core = self.core
-        self.burst = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
+        self.probing = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
-        self._burst_step(self.burst)
+        self._probing_step(self.probing)
 
-    def _burst_step(self, burst: ProbeRound) -> None:
+    def _probing_step(self, probing: ProbeRound) -> None:
         core = self.core
-        if burst.waits or core.now < burst.next_at:
+        if probing.waits or core.now < probing.next_at:
             return
         questions = core.questions()
-        if burst.sent < questions:
-            burst.sent += 1
+        if probing.sent < questions:
+            probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
-            last = burst.sent == questions
-            burst.next_at = core.now + (self._tail_s() if last else core.plan.timing.burst_spacing_s)
-        elif not burst.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
-            burst.sent += 1
+            last = probing.sent == questions
+            probing.next_at = core.now + (self._tail_s() if last else core.plan.timing.probe_spacing_s)
+        elif not probing.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
+            probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
-            burst.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
-        elif core.now > burst.next_at + ANSWERS_STALE_S and not burst.repeated:
-            self.begin_burst(burst.reason, burst.sure, burst.heard, repeated=True)
+            probing.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
+        elif core.now > probing.next_at + ANSWERS_STALE_S and not probing.repeated:
+            self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
         else:
-            self.burst = None
-            self._judge(burst)
+            self.probing = None
+            self._judge(probing)
 
     def _tail_s(self) -> float:
         """The last probe of a probe round is given twice the usual round trip of the slowest path, within bounds."""
         slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
         return min(max(2 * slowest, MIN_TAIL_S), MAX_TAIL_S)
 
-    def _judge(self, burst: ProbeRound) -> None:
+    def _judge(self, probing: ProbeRound) -> None:
         core, timing = self.core, self.core.plan.timing
         if self.adopting is not None:
-            self._adopt(burst)
+            self._adopt(probing)
             return
         if core.phase is Phase.LISTENING:
             return
         cold = not core.peer_was_active
-        readings = {name: port.reading(burst.started, cold, core.peer_at) for name, port in core.ports.items()}
-        if burst.heard:
-            self._judge_listener(burst, readings)
+        readings = {name: port.reading(probing.started, cold, core.peer_at) for name, port in core.ports.items()}
+        if probing.heard:
+            self._judge_listener(probing, readings)
             return
         clone = core.clone_near()
         gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.causes
@@ -332,13 +332,13 @@ class Passive:
         if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
             consent = core.arbiter.consents()
             if consent is None:  # judged again on the reply; after a slow reply the probes are repeated
-                self.burst, burst.waits, burst.repeated = burst, True, False
+                self.probing, probing.waits, probing.repeated = probing, True, False
                 return
             barred = not consent
         evidence = (
             *(Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s",
-                       sent=burst.sent, name=name) for name in core.paths),
-            *(self._reading_words(name, reading, burst) for name, reading in readings.items()),
+                       sent=probing.sent, name=name) for name in core.paths),
+            *(self._reading_words(name, reading, probing) for name, reading in readings.items()),
             *((CLONE_WORDS,) if clone else ()),
             *core.arbiter.in_words(),
         )
@@ -350,7 +350,7 @@ class Passive:
                                  "takeover by three leases at most")))
         elif verdict is Verdict.CLAIM and not barred:
             core.claim(Sentence("%(peer)s stopped answering (%(reason)s)",
-                                peer=core.plan.peer_name or Sentence("the other gateway"), reason=burst.reason)
+                                peer=core.plan.peer_name or Sentence("the other gateway"), reason=probing.reason)
                        if core.plan.peer
                        else Sentence("it was the only gateway in the cluster"),
                        evidence)
@@ -373,38 +373,39 @@ class Passive:
                                    why=why),
                           evidence)
             core.phase = Phase.WAITING
-            self.wait_until = burst.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
+            self.wait_until = probing.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
             if core.now < core.arbiter.not_before() < self.wait_until:
                 self.wait_until = core.arbiter.not_before()
 
-    def _judge_listener(self, burst: ProbeRound, readings: dict[str, Reading]) -> None:
+    def _judge_listener(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
         """Claim beside a listening peer, unless its kernel still holds the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
         if tables.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
-            core.claim(burst.reason, tuple(self._reading_words(name, seen, burst) for name, seen in readings.items()))
+            evidence = tuple(self._reading_words(name, seen, probing) for name, seen in readings.items())
+            core.claim(probing.reason, evidence)
         else:
             self.ask_listener_at = core.now + TIE_TIMEOUT_S
 
-    def _adopt(self, burst: ProbeRound) -> None:
+    def _adopt(self, probing: ProbeRound) -> None:
         core = self.core
         term, self.adopting = self.adopting, None
         assert term is not None
         if core.now < core.start.adopt_until and core.arbiter.proven() and not (
             core.peer
             and core.peer_at
-            and core.peer_at >= burst.started
+            and core.peer_at >= probing.started
             and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
         ):
             core.claim(Sentence("its agent was restarted while its lease was still valid"),
-                       (Sentence("no other active gateway answered %(sent)s probes", sent=burst.sent),), term)
+                       (Sentence("no other active gateway answered %(sent)s probes", sent=probing.sent),), term)
         else:
             core.takeover.release()
 
     def arbiter_answered(self) -> None:
         """Resume the probe round or hold that waited for the arbiter."""
-        if self.burst:
-            self.burst.waits = False
+        if self.probing:
+            self.probing.waits = False
         if self.hold:
             self.hold.next_probe = self.core.now
 
@@ -420,7 +421,7 @@ class Passive:
             return
         if core.restart.peer_gone():
             self.hold = None
-            self.begin_burst(Sentence("its links went down and the virtual IP fell silent while its agent was "
+            self.begin_probing(Sentence("its links went down and the virtual IP fell silent while its agent was "
                                       "restarting"))
             return
         readable = [port for port in core.ports.values() if port.carrier]
@@ -458,7 +459,7 @@ class Passive:
                        out_of_hold=True)
             return
         doubt = any(0 < port.unanswered < questions for port in readable)
-        every_s = timing.burst_spacing_s if doubt else self._hold_pace_s(hold)
+        every_s = timing.probe_spacing_s if doubt else self._hold_pace_s(hold)
         if core.now < hold.probed_at + every_s:
             hold.next_probe = hold.probed_at + every_s
             return
@@ -466,7 +467,7 @@ class Passive:
         core.probe_addresses()
         hold.probed_at = core.now
         last = all(port.unanswered >= questions for port in readable)
-        hold.next_probe = core.now + (timing.burst_spacing_s if doubt and not last else self._tail_s())
+        hold.next_probe = core.now + (timing.probe_spacing_s if doubt and not last else self._tail_s())
         if core.now < hold.expiry:
             hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
 
@@ -513,15 +514,15 @@ class Passive:
         self.peer_lease_until = core.now
         self.ready_until = -NEVER
         if self.adopting is None:
-            self.burst = None
+            self.probing = None
         if core.role is Role.PASSIVE and core.phase is not Phase.LISTENING:
             core.phase = Phase.FOLLOWING
 
     def end_doubt(self, path: str) -> None:
         """Any authenticated message ends a suspicion, a hold, and a wait."""
         core = self.core
-        if self.burst and self.adopting is None and not self.burst.heard:
-            self.burst = None
+        if self.probing and self.adopting is None and not self.probing.heard:
+            self.probing = None
         if self.hold:
             self.hold = None
             core.note("hold_ended", "info",
@@ -532,14 +533,14 @@ class Passive:
             core.reset_probe_counts()
             self.wait_until, self.wait_logged = -NEVER, False
 
-    def _reading_words(self, name: str, reading: Reading, burst: ProbeRound) -> str:
+    def _reading_words(self, name: str, reading: Reading, probing: ProbeRound) -> str:
         core = self.core
         address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
         return {
             Reading.NO_CARRIER: Sentence("%(name)s had no carrier", name=name),
             Reading.ANSWERED: Sentence("%(address)s answered on %(name)s", address=address, name=name),
             Reading.SILENT: Sentence("%(address)s did not answer on %(name)s for %(ms)s ms", address=address, name=name,
-                                     ms=f"{(core.now - burst.started) * 1000:.0f}"),
+                                     ms=f"{(core.now - probing.started) * 1000:.0f}"),
             Reading.BLIND: Sentence("no traffic confirmed that %(name)s works, so unanswered probes there prove "
                                     "nothing", name=name),
         }[reading]

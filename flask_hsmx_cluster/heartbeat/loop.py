@@ -57,7 +57,7 @@ SLOW_EARLY_S = 0.2
 LOOK_INTERVAL_S = 10.0
 #: A wall-clock step larger than this is reported to the scheduler, s.
 CLOCK_STEP_S = 0.5
-_ROLE_NAMES = {None: "standalone", **{role: role.name.lower() for role in Role}}
+_ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
 
 class HeartbeatLoop:
@@ -224,7 +224,7 @@ class HeartbeatLoop:
         except (ClusterError, TimeoutError) as error:
             log.info("Stopping without a failover: %s", error)
         try:
-            self.call(self._goodbye)
+            self.call(self._send_shutdown_notice)
         finally:
             self.end()
 
@@ -430,7 +430,7 @@ class HeartbeatLoop:
         self._reachability.close()
         self._reachability = Reachability(Pinger())
 
-    def _goodbye(self) -> None:
+    def _send_shutdown_notice(self) -> None:
         if self._runtime:
             self._runtime.perform([events.Send(MessageType.BYE)])
             self._runtime.take_leave()

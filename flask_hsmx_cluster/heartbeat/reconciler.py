@@ -69,7 +69,7 @@ class Reconciler:
         #: The machine's other addresses at the last comparison.
         self.own: list[KernelAddress] = []
         self.due_at = float("-inf")
-        self.mended = 0
+        self.repairs = 0
         self._recorded_at, self._recorded = float("-inf"), ""
         self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
         #: The last address order that could not be improved.
@@ -124,7 +124,7 @@ class Reconciler:
         return held
 
     def _record(self, text: str, addresses: Iterable[str], now: float) -> None:
-        self.mended += 1
+        self.repairs += 1
         evidence = tuple(sorted(addresses))
         what = f"{text} {evidence}"
         if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):

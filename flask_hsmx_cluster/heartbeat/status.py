@@ -273,7 +273,7 @@ def snapshot(
         "counters": {
             **{refusal.value: 0 for refusal in DropReason},
             **runtime.codec.counters,
-            "mended": runtime.reconciler.mended,
+            "mended": runtime.reconciler.repairs,
             "events_dropped": dropped,
             "renewal_slowest_us": int(runtime.renewal_slowest_s * 1e6),
         },

@@ -200,7 +200,7 @@ def incidents(events: Sequence[Head]) -> list[Incident]:
         if not moved and event.severity == "info":
             continue
         last = found[-1] if found else None
-        if last is None or event.at - last.events[-1].at > INCIDENT_GAP_S or _begins_anew(last, event):
+        if last is None or event.at - last.events[-1].at > INCIDENT_GAP_S or _is_separate(last, event):
             found.append(last := Incident([], []))
         last.events.append(event)
         if moved:
@@ -225,7 +225,7 @@ def _moves(events: Sequence[Head]) -> set[Head]:
     return found
 
 
-def _begins_anew(incident: Incident, event: Head) -> bool:
+def _is_separate(incident: Incident, event: Head) -> bool:
     return event.at - incident.at > LONGEST_INCIDENT_S and event.at - incident.events[-1].at > HANDOVER_S
 
 

@@ -94,7 +94,7 @@ class StaleIncarnation(Exception):
     """The receiver has restarted: seal the request again for this incarnation."""
 
     def __init__(self, incarnation: bytes) -> None:
-        super().__init__("the other agent has started anew")
+        super().__init__("the other agent has restarted")
         self.incarnation = incarnation
 
 

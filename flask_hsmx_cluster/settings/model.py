@@ -86,12 +86,12 @@ class Advanced:
     """Timing. Defaults suit a cable between two healthy machines.
 
     :param heartbeat_ms: interval of heartbeats, ms.
-    :param ping_pongs: unanswered burst probes per path before a failover.
+    :param ping_pongs: unanswered probes per path before a failover.
     :param lease_s: kernel lifetime of a shared address without renewal, whole seconds.
     :param boot_hold_s: how long a starting gateway listens before its first claim, s.
     :param announce_refresh_s: period of the slow announcement refresh, s.
     :param stale_wait_s: how much longer a gateway that starts alone listens if its data may be older than the other
-        one's, s; None: it never serves by itself then.
+        one's, s; None: it then serves only on request.
     :param references: addresses that a healthy gateway can reach.
     :param preferred: node id of the gateway that takes over again once it is well; "": none.
     :param preferred_delay_min: how long it must be well before, minutes.
@@ -183,7 +183,7 @@ def timing_of(advanced: Advanced) -> Timing:
     """Return the decision core's intervals."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,
-        burst_probes=advanced.ping_pongs,
+        round_probes=advanced.ping_pongs,
         lease_s=float(advanced.lease_s),
         boot_hold_s=float(advanced.boot_hold_s),
         stale_wait_s=NEVER if advanced.stale_wait_s is None else float(advanced.stale_wait_s),

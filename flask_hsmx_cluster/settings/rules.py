@@ -72,7 +72,7 @@ def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None
 
 
 def detection_ms(settings: Settings) -> float:
-    """Return how long it takes at most to find the peer dead: 1.25 intervals, then a burst 10 ms apart."""
+    """Return how long it takes at most to find the peer dead: 1.25 intervals, then probes 10 ms apart."""
     return 1.25 * settings.advanced.heartbeat_ms + settings.advanced.ping_pongs * 10
 
 

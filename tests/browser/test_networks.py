@@ -166,6 +166,7 @@ def switch(page: Any, way: str) -> None:
     page.set_checked("#enabled", way == "on")
     looked_at(page, f"pppoe-{way}")
     page.click("button:text-is('Save')")
+    page.click("button:text('Keep the settings')")
     shows(page, "Disabled" if way == "off" else "Up with 10.60.0.")
 
 

@@ -183,7 +183,7 @@ def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, ac
 
 
 def test_a_database_that_was_put_back_to_an_earlier_state(lab: Lab, active: Gateway) -> None:
-    """A restored snapshot knows nothing of what was confirmed by both since, and must not be served from (rule 6)."""
+    """A restored snapshot lacks the writes that both have confirmed since, and must not serve (``back_in_time``)."""
     restored, other = lab.other(active), active
     data = restored.postgres_in_place().data
     lab.faults.power_off(restored)

@@ -76,7 +76,7 @@ def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: L
         assert lab.a.holds(V4) and lab.a.holds(V6), "a renewed lease lasts longer than the first"
         assert wait(lambda: not lab.a.holds(V4) and not lab.a.holds(V6)), "the kernel ends it by itself"
         assert time.monotonic() - renewed > 3.9
-        assert lab.a.holds("10.0.0.1") and lab.a.holds("fd00:0:0:1::1"), "own addresses stay (rule 9)"
+        assert lab.a.holds("10.0.0.1") and lab.a.holds("fd00:0:0:1::1"), "own addresses stay (``expiry``)"
         assert "10.0.0.0/24 dev lan0" in lab.a.namespace.run("ip", "route")
         assert "default via" in lab.a.namespace.run("ip", "route")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from flask_hsmx_cluster.decision.bounds import Site, burst_s, message, relieved_s, silence, tail_s, unanswered
+from flask_hsmx_cluster.decision.bounds import Site, message, probing_s, relieved_s, silence, tail_s, unanswered
 from flask_hsmx_cluster.decision.model import Timing
 
 WIDTH, LEFT, RIGHT = 960, 130, 930
@@ -76,11 +76,11 @@ def power_off(site: Site, top: int) -> Panel:
     """A is dead right after a heartbeat; B hears nothing, asks, claims."""
     timing = site.timing
     suspects = silence(site).seconds
-    claims = suspects + burst_s(site)
+    claims = suspects + probing_s(site)
     panel = Panel(top, "Power off, through a switch", -0.05, claims + 0.06)
     panel.bar(0, -0.05, 0.0, "holds", "has the address")
-    panel.bar(1, suspects, claims, "waits", f"{timing.burst_probes} probes", below=True)
-    panel.ticks(1, [suspects + n * timing.burst_spacing_s for n in range(timing.burst_probes)])
+    panel.bar(1, suspects, claims, "waits", f"{timing.round_probes} probes", below=True)
+    panel.ticks(1, [suspects + n * timing.probe_spacing_s for n in range(timing.round_probes)])
     panel.bar(1, claims, claims + 0.06, "holds", "has the address")
     panel.moment(0, "0: last heartbeat, power off", 0)
     panel.moment(timing.interval_s, f"{ms(timing.interval_s)}: next heartbeat due", 1, end=True)
@@ -97,7 +97,7 @@ def agent_dead(site: Site, top: int) -> Panel:
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
     panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")
     panel.bar(0, lease, late, "waits", "the kernel may be late")
-    panel.bar(1, suspects + burst_s(site), claims, "waits", "holding: the address still answers", below=True)
+    panel.bar(1, suspects + probing_s(site), claims, "waits", "holding: the address still answers", below=True)
     panel.ticks(1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + tail_s(site)])
     panel.bar(1, claims, claims + 0.35, "holds", "has it")
     panel.moment(0, "0: last renewal and heartbeat", 0)

@@ -99,7 +99,7 @@ def beside_a_listener(upkeep: tuple[bool, bool], health: Any, data: Any, reading
         now = NOW + ms / 1000
         if ms % 100 == 0:
             core.handle(events.Heard("sync", told), now)
-        probes = core.passive.burst is not None
+        probes = core.passive.probing is not None
         asked = asked or probes
         if probes and reading is Reading.ANSWERED:
             core.handle(events.AddressSeen("lan0", MAC, ADDRESS), now)

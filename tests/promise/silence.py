@@ -156,7 +156,7 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
     port = core.ports["lan0"]
     port.both_ways_at = since if ethernet else None
     port.answered_at = {"answers": now, "silent": since + 0.1, "unseen": since - SEEN_BEFORE_S}.get(address)
-    port.unanswered = 0 if address == "answers" else TIMING.burst_probes
+    port.unanswered = 0 if address == "answers" else TIMING.round_probes
     if address == "no carrier":
         core.handle(events.Carrier("lan0", False), now)
     core._clone_at = now if clone else float("-inf")
@@ -210,7 +210,7 @@ def patience(end: str, settings: str, stood_still_s: float) -> str:
     core.replan(replace(core.plan, paths=(Path("sync", "sync", "sync0", direct=True),)), NOW)
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
     last = NOW + 0.01
-    core.ports["lan0"].unanswered = TIMING.burst_probes
+    core.ports["lan0"].unanswered = TIMING.round_probes
     core.peer, core.peer_at = beat(revision=1 if settings == "differ" else 0), last - stood_still_s
     core.handle(events.Heard("sync", core.peer), last)  # its last heartbeat, and the first one after a standstill
     if settings == "expected":
@@ -272,7 +272,7 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
     core.wake(now)
     if core.phase is Phase.LISTENING:
         return "keeps listening"
-    if core.passive.burst is not None:
+    if core.passive.probing is not None:
         return "probes, then as above"
     return "follows" if heard == "active" else "waits for its peer's delay" if heard == "listens" else (
         "compares both gateways, see below"

@@ -58,7 +58,7 @@ def test_a_gateway_that_is_passive_but_does_not_follow_yet_keeps_what_the_other_
 
 
 def test_no_commit_waits_before_the_number_of_this_run_is_told(pair: Pair) -> None:
-    """What both have confirmed comes after it, so that a database put back to before that is known by it (rule 6)."""
+    """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
     side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(side)
     replicator.promote(1, boot_time_s() + 60)

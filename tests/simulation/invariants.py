@@ -459,7 +459,7 @@ class Checks:
             self.violate("no_flapping", f"{self.moves() - before} moves while nothing happened")
 
     def braked(self) -> bool:
-        """Return whether a move for health has lately been made, so that the next one waits (rule 8)."""
+        """Return whether a move for health has lately been made, so that the next one waits (``health_flapping``)."""
         return any(one.core and not one.core.damping.allows(one.core.now) for one in self.world.machines.values())
 
     def stalled(self) -> bool:

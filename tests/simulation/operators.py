@@ -117,16 +117,16 @@ def stop_agent(world: World, fault: Fault) -> None:
     runtime, machine.stopping = machine.runtime, True
     if runtime.core.role is Role.ACTIVE:
         machine.tell(events.FailoverRequested(HandoverReason.STOP))
-    _goodbye(world, fault.who, runtime, world.now + STOP_WAITS_S)
+    _send_shutdown_notice(world, fault.who, runtime, world.now + STOP_WAITS_S)
 
 
-def _goodbye(world: World, who: str, runtime: object, until: float) -> None:
+def _send_shutdown_notice(world: World, who: str, runtime: object, until: float) -> None:
     machine = world.machines[who]
     if machine.runtime is None or machine.runtime is not runtime:
         machine.stopping = False
         return
     if machine.paused or (machine.runtime.core.active.handover is not None and world.now < until):
-        world.at(0.01, _goodbye, world, who, runtime, until)
+        world.at(0.01, _send_shutdown_notice, world, who, runtime, until)
         return
     if not machine.standing_still and not machine.paused and not machine.frozen:
         machine.perform([events.Send(MessageType.BYE)])

@@ -101,7 +101,7 @@ def single_fault(
     asked_s = ROUND_TRIP_S + site.late_s
     if use is ArbiterUse.ASKED:
         return replace(most, none_s=most.none_s + asked_s)
-    steps = (bounds.message(site), bounds.burst(site), *bounds.ready(site))
+    steps = (bounds.message(site), bounds.probing(site), *bounds.ready(site))
     wakes_s = min(site.timing.interval_s, PROBE_INTERVAL_S)
     least_s = site.timing.give_up_s + wakes_s + asked_s + sum(step.seconds for step in steps)
     if fault.lasts < least_s:  # it is back before that

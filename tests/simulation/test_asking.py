@@ -1,4 +1,4 @@
-"""How often a gateway asks: ARP inspection disables a port at 15 packets a second (rule 12)."""
+"""How often a gateway asks: ARP inspection disables a port at 15 packets a second (``announcements``)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def most_in_a_second(times: list[float]) -> int:
 @pytest.mark.parametrize("probes", [2, 5, 10])
 def test_a_waiting_gateway_asks_seldom(probes: int) -> None:
     """ARP inspection disables a switch port at 15 packets a second; each question is two with two addresses."""
-    world = World(seed=2, timing=Timing(burst_probes=probes))
+    world = World(seed=2, timing=Timing(round_probes=probes))
     world.form()
     machine = world.machines["b"]
     assert machine.core is not None

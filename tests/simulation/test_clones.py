@@ -1,4 +1,4 @@
-"""A machine with the identity of a gateway: who claims nothing, and who goes on (rule 16)."""
+"""A machine with the identity of a gateway: who claims nothing, and who goes on (``clones``)."""
 
 from __future__ import annotations
 

@@ -103,7 +103,7 @@ def test_dead_lan_with_carrier_up_moves_the_role(world: World) -> None:
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 1.0])
 def test_dead_lan_of_the_passive_moves_nothing(interval_s: float) -> None:
-    """It hears nobody any more, but had heard others a moment ago; the active one still does (rule 1)."""
+    """It hears nobody any more, but had heard others a moment ago; the active one still does (``dead_lan``)."""
     world = World(1, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)))
     world.form()
     world.forget_figures()

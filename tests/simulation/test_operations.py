@@ -89,7 +89,7 @@ def test_where_neither_reaches_one_nothing_moves(world: World) -> None:
 
 
 def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) -> None:
-    """Its silence may be its own; but a router that died with the active must not keep it away for ever (rule 7)."""
+    """Its silence may be its own; but a router that died with the active must not keep it away for ever (``gates``)."""
     unreached(world, "b")
     world.run(0.5)
     world.power_off("a")

@@ -375,7 +375,7 @@ def test_a_gateway_that_waits_says_so_once_and_an_operator_ends_it_whenever() ->
         world.run(0.001)
         phases.add(world.core("b").phase)
     assert phases == {Phase.WAITING} and world.kinds("b").count("wait") == 1, world.log
-    while world.core("b").passive.burst is None:
+    while world.core("b").passive.probing is None:
         world.run(0.001)
     world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
     assert world.machines["b"].handovers[-1].ok and active(world) == ["b"], world.log
@@ -441,7 +441,7 @@ def test_without_a_preferred_gateway_nothing_returns() -> None:
 
 
 def test_the_delay_doubles_while_returns_do_not_last() -> None:
-    """A gateway that reboots again and again must not take the role along each time (rule 19)."""
+    """A gateway that reboots again and again must not take the role along each time (``reboots``)."""
     world = preferring()
     waits = []
     for _ in range(3):
@@ -455,7 +455,7 @@ def test_the_delay_doubles_while_returns_do_not_last() -> None:
     assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
 
-def test_the_time_begins_anew_with_each_doubt() -> None:
+def test_the_time_is_separate_with_each_doubt() -> None:
     world = preferring()
     world.run(3 + DELAY_S - 1)
     assert world.core("b").preference.left_s()

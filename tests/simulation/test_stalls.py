@@ -58,7 +58,7 @@ def test_answers_that_are_read_late_count_for_nothing(world: World) -> None:
     assert core is not None
     world.kill("a")
     world.lan.deaf.add("b")
-    while core.passive.burst is None or core.passive.burst.sent < world.timing.burst_probes:
+    while core.passive.probing is None or core.passive.probing.sent < world.timing.round_probes:
         world.run(0.001)
     world.freeze("b")
     world.lan.deaf.discard("b")

@@ -10,7 +10,7 @@ from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
 
 
-def test_each_alarm_has_its_own_age_and_begins_anew() -> None:
+def test_each_alarm_has_its_own_age_and_is_separate() -> None:
     ages = AlarmRegistry()
 
     def at(now: float, *keys: str) -> list[float]:

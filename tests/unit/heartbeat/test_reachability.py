@@ -122,7 +122,7 @@ def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
     assert gateway.tick(1).startswith("A shared address on lan0 answers ARP, but")
     gateway.be(Role.PASSIVE, holds=True)
     assert gateway.tick(60).startswith("Found while this gateway was active: A shared")
-    assert gateway.core.health.mended(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
+    assert gateway.core.health.recovering(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
     gateway.be(Role.ACTIVE)
     assert not gateway.tick(1)
 

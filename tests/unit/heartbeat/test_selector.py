@@ -80,7 +80,7 @@ def test_many_calls_leave_time_for_what_comes_in(poll: Selector) -> None:
 
 
 def test_a_wait_that_a_stop_signal_ended_still_finds_what_has_come_in(poll: Selector) -> None:
-    """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (rule 11)."""
+    """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (``stalls``)."""
     answers: list[list[tuple[int, int]]] = [[], [(7, 1)]]
     read: list[int] = []
     poll._epoll = SimpleNamespace(poll=lambda _timeout, _most: answers.pop(0))  # type: ignore[assignment]

@@ -40,7 +40,7 @@ def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = Tr
 def runtime_of(core: Core) -> Any:
     return SimpleNamespace(
         core=core, clone_at=float("-inf"), missing=(), lease=SimpleNamespace(refused={}, route_problem=""),
-        reconciler=SimpleNamespace(mended=0, lasting_stray=lambda now: ""),
+        reconciler=SimpleNamespace(repairs=0, lasting_stray=lambda now: ""),
         database=SimpleNamespace(follower={**FOLLOWER, "wal_status": "reserved"}),
         membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])), codec=SimpleNamespace(counters={}),
         renewal_slowest_s=0.0, udp={}, advertiser=Advertiser({}, None),
