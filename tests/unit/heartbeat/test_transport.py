@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import errno
+import socket
 from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
+from flask_hsmx_cluster.linux.inbox import Inbox
 
 ENDS = UdpEnds("sync0", "fd00::1", "fd00::2", 5555)
 
@@ -24,13 +26,12 @@ def test_a_kernel_without_the_address_family_closes_the_path_and_nothing_else(mo
 def test_a_socket_that_only_reports_errors_does_not_hold_the_loop() -> None:
     asked: list[int] = []
 
-    class Broken:
-        def recv(self, _size: int) -> bytes:
+    class Broken(socket.socket):
+        def recv(self, *_: Any) -> bytes:
             asked.append(1)
             if len(asked) > 1000:
                 raise AssertionError("it never ends")
             raise ConnectionRefusedError
 
-    path = UdpPath("sync", 1, ENDS)
-    path._socket = Broken()  # type: ignore[assignment]
-    assert path.receive() == [] and len(asked) == DATAGRAMS_PER_TURN
+    with Broken() as broken:
+        assert Inbox(broken).take(DATAGRAMS_PER_TURN) == [] and len(asked) == DATAGRAMS_PER_TURN
