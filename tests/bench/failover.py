@@ -36,7 +36,7 @@ class Scenario:
 
     :param units: the cases that it gives, with their units.
     :param measure: what is done, once; gives one figure for each case.
-    :param takes_long: a run takes about a minute.
+    :param takes_long: a run takes a minute or two.
     :param fresh: each run needs a pair that has not failed over before (a health fail-over holds back the next one).
     :param ours_only: does not concern keepalived.
     """
@@ -152,7 +152,7 @@ def _busy(pair: Pair) -> Figures:
 
 def agent_load(pair: Pair) -> Figures:
     ready_pair(pair)
-    time.sleep(5)  # What a fail-over has left to do is not the agent's pace.
+    time.sleep(70)  # The first run of each job copies the history of the forming, and compiles its statements.
     began, before = time.monotonic(), [_processor_s(gateway) for gateway in pair.lab.gateways]
     time.sleep(60)
     took_s = time.monotonic() - began
