@@ -43,6 +43,7 @@ class DatabaseClient:
         self.synchronous = synchronous
         self._term = Term(0, "")  #: the last term that requested the write lease
         self._granted = Term(0, "")  #: the last term reported to the core as writable
+        self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
         self.follower: dict[str, Any] = {}
         self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
@@ -56,7 +57,7 @@ class DatabaseClient:
 
     def promote(self, term: Term, lease_s: float) -> bool:
         """Ask for the write lease, then for the commit mode; False if the worker is not running."""
-        self._term = term
+        self._term, self._mode_known = term, False
         sent = self._send("promote", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
         self._send("is_synchronous", term=term.counter)
         return sent
@@ -64,7 +65,10 @@ class DatabaseClient:
     def renew(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease with the address lease. A missing one is granted again."""
         self._term = term
-        return self._send("renew", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        sent = self._send("renew", term=term.counter, until_s=boot_time_s() + lease_s - ENDS_EARLIER_S)
+        if not self._mode_known:  # else commits could wait for a dead peer, and the core would never end that
+            self._send("is_synchronous", term=term.counter)
+        return sent
 
     def keep(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease over a restart of this agent; a missing one is not granted."""
@@ -104,7 +108,8 @@ class DatabaseClient:
             case "promote":
                 self._granted = self._term if ok else self._granted
                 return [events.DataPromoted(self._term, ok, text)]
-            case "is_synchronous" if self._granted == self._term:
+            case "is_synchronous" if ok and self._granted == self._term:
+                self._mode_known = True
                 return _synchronous(result)
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
                 self._granted = self._term  # includes a lease kept over a restart

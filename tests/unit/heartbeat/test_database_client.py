@@ -19,8 +19,10 @@ class Link:
 
     def __init__(self) -> None:
         self.answers: list[dict[str, Any]] = []
+        self.sent: list[str] = []
 
     def send(self, verb: str, **arguments: Any) -> bool:
+        self.sent.append(verb)
         return True
 
     def receive(self) -> list[dict[str, Any]]:
@@ -70,6 +72,19 @@ def test_a_right_that_was_kept_over_a_restart_is_told_once() -> None:
     assert database.receive() == [events.DataPromoted(FIRST, False, "no"), events.DataPromoted(FIRST, True)]
     link.answer("renew", FIRST, {"renewed": True})
     assert database.receive() == [], "it is known"
+
+
+def test_the_commit_mode_is_asked_with_each_renewal_until_it_is_known() -> None:
+    database, link = hand()
+    database.promote(FIRST, 2.0)
+    link.answer("promote", FIRST, {"term": 7})
+    link.answer("is_synchronous", FIRST, None)
+    assert database.receive() == [events.DataPromoted(FIRST, True)]
+    database.renew(FIRST, 2.0)
+    link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": True})
+    assert database.receive() == [events.SynchronousSet(True)]
+    database.renew(FIRST, 2.0)
+    assert link.sent == ["promote", "is_synchronous", "renew", "is_synchronous", "renew"]
 
 
 def test_a_right_is_kept_or_it_is_not() -> None:
