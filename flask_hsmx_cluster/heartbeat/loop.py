@@ -501,6 +501,9 @@ class HeartbeatLoop:
             raise RequestRefused(Sentence("This gateway is not in a cluster."),
                                  Sentence("Create or join a cluster first."))
         result = future.result(5.0)
+        if not result.ok and result.took_s and self.role != "active":  # it failed after it had begun
+            raise RequestRefused(result.text, Sentence("This gateway has released the virtual IPs. Check in the status "
+                                                       "which gateway is active now."))
         if not result.ok:
             raise RequestRefused(result.text,
                                  Sentence("Nothing was changed. Check the other gateway's status, then try again."))

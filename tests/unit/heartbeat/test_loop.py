@@ -105,6 +105,19 @@ def test_settings_that_cannot_be_applied_again_are_tried_until_they_can_and_told
     assert [note[0] for note in notes] == ["apply_failed"]
 
 
+@pytest.mark.parametrize(("role", "remedy"), [(Role.ACTIVE, "Nothing was changed"), (Role.PASSIVE, "has released")])
+def test_a_failed_failover_says_whether_the_addresses_were_released(
+    loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch, role: Role, remedy: str
+) -> None:
+    direct(loop, monkeypatch)
+    core = SimpleNamespace(active=SimpleNamespace(handover=None), role=role)
+    failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
+    loop._runtime = SimpleNamespace(core=core, tell=lambda _: loop._handover_ended(failed))  # type: ignore[assignment]
+    with pytest.raises(RequestRefused) as refusal:
+        loop.request("failover")
+    assert remedy in refusal.value.remedy
+
+
 def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
