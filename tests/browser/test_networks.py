@@ -144,6 +144,7 @@ def dial(page: Any, pair: SimpleNamespace) -> None:
     page.fill("#password", PASSWORD)
     page.check("#default_route")
     page.click("form[action$='/pppoe'] button:text-is('Add')")
+    page.click("button:text('Keep the settings')")
     shows(page, "Up with 10.60.0.")
     looked_at(page, "pppoe-up")
 

@@ -351,6 +351,7 @@ def test_this_is_because_they_share_the_ip_aliases_pppoe_connections(pair: Pair,
     keep(page)
     page = pair.open(passive, PPPOE).press("Add", name="fibre", port="lan1", user=USER, password=PASSWORD)
     assert page.status == 200, page.text
+    keep(page)
     for gateway in (active, passive):
         assert f"{ALIAS}/32" in pair.open(gateway, NETWORKS).text
         assert f"{USER} on lan1" in pair.open(gateway, PPPOE).text

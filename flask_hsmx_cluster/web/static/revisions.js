@@ -50,18 +50,22 @@ if (preview) {
     } catch {
       // Save then shows the changes on a page of their own.
     }
-    if (typed !== content()) return;
+    if (typed !== content()) return showSoon();
     preview.innerHTML = html;
+    preview.removeAttribute("aria-busy");
     seen = html ? typed : null;
     const field = document.activeElement;
     const covered = field.getBoundingClientRect().bottom + FIELD_GAP_PX - preview.getBoundingClientRect().top;
     if (html && field.matches("input, select, textarea") && covered > 0) scrollBy(0, covered);
   };
 
-  form.addEventListener("input", () => {
+  const showSoon = () => {
+    preview.setAttribute("aria-busy", "true");
     clearTimeout(timer);
     timer = setTimeout(show, TYPING_PAUSE_MS);
-  });
+  };
+
+  form.addEventListener("input", showSoon);
   save.addEventListener("click", () => { save.value = seen === content() ? "apply" : "review"; });
 }
 
