@@ -137,12 +137,12 @@ class Archive:
     def membership(self) -> Membership:
         return next(map(Membership._make, self._rows("SELECT id, node, after FROM cluster")), Membership())
 
-    def enter(self, membership: Membership) -> None:
-        """Store the present cluster. If the file held another cluster's history, drop that."""
+    def enter(self, membership: Membership, drop: bool) -> None:
+        """Store the present cluster. ``drop``: the file holds another cluster's history."""
 
         def write(db: sqlite3.Connection) -> None:
-            if db.execute("DELETE FROM cluster").rowcount:
-                for table in (*KEPT, "gateway"):
+            if drop:
+                for table in (*KEPT, "gateway", "cluster"):
                     db.execute(f"DELETE FROM {table}")
             db.execute("INSERT INTO cluster VALUES (?, ?, ?)", membership)
             self.changes += 1

@@ -155,7 +155,7 @@ class Recorder:
             self._node = node
 
     def _follow_cluster(self) -> int:
-        """Begin the history anew in another cluster. Return this gateway's last event of a former cluster, or 0."""
+        """Restart the history in another cluster. Return this gateway's last event of a former cluster, or 0."""
         with self._lock:
             heads, node = self._cluster.heads(), self._cluster.node_id
             known = self._membership = self._membership or self._archive.membership()
@@ -164,7 +164,7 @@ class Recorder:
                 copied, latest = self._archive.newest("event", node)[0], self._cluster.store.events(STORE_PAGE)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if known.cluster else 0
-                self._archive.enter(Membership(cluster, node, after))
+                self._archive.enter(Membership(cluster, node, after), drop=bool(known.cluster))
                 if known.cluster:
                     self._edge_at = -math.inf  # a lane begins at an edge
                 known = self._membership = Membership(cluster, node, after)

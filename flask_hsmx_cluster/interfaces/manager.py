@@ -210,7 +210,7 @@ class InterfaceManager:
                 return "not in a cluster"
             if self._differs(wanted):  # a change was interrupted
                 with self.change(wanted):
-                    return "stated anew"
+                    return "stated again"
             return "nothing to do" if self._by_host or not wanted else self._reconcile()
         except ClusterError as error:
             return self._report_failure(error.message)

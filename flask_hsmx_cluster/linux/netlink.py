@@ -27,7 +27,6 @@ _SEQUENCE = struct.Struct("=I")
 _RECEIVE = 1 << 16
 #: Larger than an acknowledgement or one route. The large buffer makes malloc grow and trim the heap at each read.
 _RECEIVE_ONE = 1 << 12
-_TIMEOUT_S = 2
 #: Multicast groups: links, IPv4 addresses, IPv6 addresses.
 _GROUPS = 0x1 | 0x10 | 0x100
 #: Messages per send. All their replies must fit into the socket's buffer.
@@ -157,8 +156,7 @@ class RequestSocket:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)
         self._socket.bind((0, 0))
-        # Python's own timeout would poll before each call.
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("@ll", _TIMEOUT_S, 0))
+        self._socket.settimeout(2.0)
         self._sequence = 0
 
     def close(self) -> None:

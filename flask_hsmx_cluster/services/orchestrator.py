@@ -57,8 +57,11 @@ class _Lane:
         return thread
 
     def await_aborts(self) -> None:
-        for thread in self._aborts:
-            thread.join(MAX_AFTER_S)
+        """Wait for the stops that were begun. One that hangs is waited for only once."""
+        waited, deadline = self._aborts, boot_time_s() + MAX_AFTER_S
+        for thread in waited:
+            thread.join(max(0.0, deadline - boot_time_s()))
+        waited.clear()  # abort() makes a new list
 
 
 class Orchestrator:

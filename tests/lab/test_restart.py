@@ -149,7 +149,7 @@ def told(gateway: Gateway) -> str:
 
 
 @pytest.mark.parametrize("was", ["passive", pytest.param("active", marks=pytest.mark.thorough)])
-def test_a_gateway_with_a_damaged_store_is_no_member_is_separate_on_request_and_joins_again(lab: Lab, was: str) -> None:
+def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joins_again(lab: Lab, was: str) -> None:
     """Whatever was written meanwhile is on it then, too, although its database still knows its former self."""
     active = in_order(lab)
     damaged = active if was == "active" else lab.other(active)

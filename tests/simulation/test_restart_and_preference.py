@@ -455,7 +455,7 @@ def test_the_delay_doubles_while_returns_do_not_last() -> None:
     assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
 
-def test_the_time_is_separate_with_each_doubt() -> None:
+def test_the_time_restarts_with_each_doubt() -> None:
     world = preferring()
     world.run(3 + DELAY_S - 1)
     assert world.core("b").preference.left_s()

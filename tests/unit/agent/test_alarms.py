@@ -10,7 +10,7 @@ from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.unit.gateways import World
 
 
-def test_each_alarm_has_its_own_age_and_is_separate() -> None:
+def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
     ages = AlarmRegistry()
 
     def at(now: float, *keys: str) -> list[float]:

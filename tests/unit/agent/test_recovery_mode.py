@@ -127,7 +127,7 @@ def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
     assert noticed > 5
 
 
-def test_it_answers_everybody_and_is_separate_on_request(path: Path) -> None:
+def test_it_answers_everybody_and_is_reset_on_request(path: Path) -> None:
     truncated(0.5)(path)
     path.with_name("node.sqlite-wal").write_bytes(b"rest")
     left = threading.Event()
