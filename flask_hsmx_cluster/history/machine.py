@@ -6,12 +6,11 @@ import json
 import platform
 import sqlite3
 import subprocess
-import time
 from contextlib import suppress
+from datetime import UTC, datetime
 
 from ..settings.values import Json
 from ..version import PROTOCOL, __version__
-from .timeline import iso
 
 UNIT = "hsmx-cluster-agent"
 JOURNAL_LINES = 3000
@@ -30,7 +29,8 @@ def versions(firmware: str) -> Json:
     return {
         "extension": __version__, "protocol": PROTOCOL, "firmware": firmware,
         "python": platform.python_version(), "kernel": platform.release(), "machine": platform.machine(),
-        "sqlite": sqlite3.sqlite_version, "libraries": libraries, "clock": iso(time.time()),
+        "sqlite": sqlite3.sqlite_version, "libraries": libraries,
+        "clock": datetime.now(UTC).isoformat(timespec="milliseconds"),
     }  # fmt: skip
 
 

@@ -88,3 +88,13 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+def test_a_web_worker_does_not_load_the_node_store():
+    """Its models bring SQLAlchemy's ORM: 5 MB in each worker of a host that may not use it."""
+    code = (
+        f"import sys, flask, {NAME}; app = flask.Flask('host'); app.config['HSMX_CLUSTER_FIRMWARE_VERSION'] = '1'; "
+        f"{NAME}.HSMXCluster(app, allow_unprotected=True); print(*sys.modules)"
+    )
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert f"{NAME}.web.blueprint" in loaded and not {f"{NAME}.models", "sqlalchemy.orm"} & set(loaded)
