@@ -51,7 +51,7 @@ _FILTER = (
 )
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class AddressClaim:
     """A frame in which ``mac`` uses ``address`` as its own."""
 
@@ -59,14 +59,14 @@ class AddressClaim:
     address: str
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class OtherFrame:
     """Any other frame of neighbour traffic; shows that ``mac`` is there."""
 
     mac: bytes
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class HeartbeatFrame:
     """An Ethernet heartbeat; ``payload`` is not yet authenticated."""
 

@@ -46,6 +46,10 @@ class Socket:
             raise BlockingIOError
         return bytes(self.waiting.pop(0)[:size])
 
+    def take(self, most: int) -> list[bytes]:
+        """Stand in for its inbox, too."""
+        return [self.recv(2048) for _ in range(min(most, len(self.waiting)))]
+
     recvmsg: Any = None
 
     def send(self, data: bytes) -> int:
@@ -63,10 +67,11 @@ class Heartbeats:
         self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
         self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
         self.udp_socket, self.wire_socket = Socket(), Socket()
-        self.udp._socket = self.udp_socket  # type: ignore[assignment]
+        self.udp._socket = self.udp._inbox = self.udp_socket  # type: ignore[assignment]
         self.port = self.runtime.watched["lan0"]
         self.port.wire = wire = object.__new__(PortSocket)
-        wire.port, wire.index, wire.mac, wire._socket = "lan0", 2, MAC, self.wire_socket  # type: ignore[assignment]
+        wire.port, wire.index, wire.mac = "lan0", 2, MAC
+        wire._socket = wire._inbox = self.wire_socket  # type: ignore[assignment]
         self.port.shared = frozenset({"10.0.0.100", "10.0.0.101", "2001:db8::1"})
         self.runtime.udp["sync"] = self.udp
         self.runtime.ethernet["lan0"] = EthernetPath("ethernet lan0", TAGS["ethernet"], "lan0")
