@@ -87,7 +87,7 @@ class Head(NamedTuple):
         return f"{self.node[:8]}-{self.id}"
 
 
-class Membership(NamedTuple):
+class RecordedCluster(NamedTuple):
     """The cluster whose history the file holds.
 
     :param after: the last event of this gateway, ``node``, from before it came to that cluster.
@@ -134,17 +134,17 @@ class Archive:
         self._rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
 
-    def membership(self) -> Membership:
-        return next(map(Membership._make, self._rows("SELECT id, node, after FROM cluster")), Membership())
+    def recorded_cluster(self) -> RecordedCluster:
+        return next(map(RecordedCluster._make, self._rows("SELECT id, node, after FROM cluster")), RecordedCluster())
 
-    def enter(self, membership: Membership, drop: bool) -> None:
+    def enter(self, cluster: RecordedCluster, drop: bool) -> None:
         """Store the present cluster. ``drop``: the file holds another cluster's history."""
 
         def write(db: sqlite3.Connection) -> None:
             if drop:
                 for table in (*KEPT, "gateway", "cluster"):
                     db.execute(f"DELETE FROM {table}")
-            db.execute("INSERT INTO cluster VALUES (?, ?, ?)", membership)
+            db.execute("INSERT INTO cluster VALUES (?, ?, ?)", cluster)
             self.changes += 1
 
         self._use(write)

@@ -16,7 +16,7 @@ from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
 from ..settings.values import Json, between, max_length, read
-from .archive import KEPT, LATEST, Archive, Membership, Sample, Table
+from .archive import KEPT, LATEST, Archive, RecordedCluster, Sample, Table
 
 SAMPLE_INTERVAL_S = 60.0
 #: A longer pause between two samples means that the agent did not run, s.
@@ -77,7 +77,7 @@ class Recorder:
         self._recorded = -1  # the node store's count of events at the last sample
         self._copied = (-1, -1)  # that count, and the archive's, when all own events were in the archive
         self._node, self._inherited = "", 0  # this gateway's id, and the last event from before it had that id
-        self._membership: Membership | None = None  # as in the archive
+        self._recorded_cluster: RecordedCluster | None = None  # as in the archive
         self.pending: deque[Sample] = deque(maxlen=MAX_PENDING)
         rpc.handle("history", self._answer)
 
@@ -158,16 +158,16 @@ class Recorder:
         """Restart the history in another cluster. Return this gateway's last event of a former cluster, or 0."""
         with self._lock:
             heads, node = self._cluster.heads(), self._cluster.node_id
-            known = self._membership = self._membership or self._archive.membership()
+            known = self._recorded_cluster = self._recorded_cluster or self._archive.recorded_cluster()
             if heads is not None and (cluster := heads.applied.settings.cluster_id) != known.cluster:
                 # Nothing was copied since the change. Events up to leaving may not have been copied either.
                 copied, latest = self._archive.newest("event", node)[0], self._cluster.store.events(STORE_PAGE)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if known.cluster else 0
-                self._archive.enter(Membership(cluster, node, after), drop=bool(known.cluster))
+                self._archive.enter(RecordedCluster(cluster, node, after), drop=bool(known.cluster))
                 if known.cluster:
                     self._edge_at = -math.inf  # a lane begins at an edge
-                known = self._membership = Membership(cluster, node, after)
+                known = self._recorded_cluster = RecordedCluster(cluster, node, after)
             return known.after if known.node == node else 0
 
     # The other gateway ----------------------------------------------------------------------------------
