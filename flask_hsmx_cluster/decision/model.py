@@ -152,7 +152,7 @@ MAX_TERM = 2**62
 
 
 class PortReport(NamedTuple):
-    """The state of one virtual-IP port, as sent in heartbeats.
+    """The state of one virtual-IP port, as sent in heartbeats. The order of the fields is that of the bits on the wire.
 
     :param mac: the port's MAC, six bytes; an ARP answer speaks for the peer only if it comes from here.
     :param strangers: frames of others than the two gateways were heard here lately.

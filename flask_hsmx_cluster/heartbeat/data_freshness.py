@@ -32,6 +32,7 @@ class DataFreshness:
     degraded_at: str = ""
 
 
+#: Without a shared database or a peer, there is nothing to compare.
 UNSHARED = DataFreshness()
 
 

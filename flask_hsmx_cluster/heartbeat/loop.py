@@ -137,11 +137,11 @@ class HeartbeatLoop:
         return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
 
     def peer_revision(self) -> int | None:
-        core = runtime.core if (runtime := self._runtime) else None  # read without waking the loop
-        peer, heard_at = (core.peer, core.peer_at) if core else (None, None)
-        if core is None or peer is None or heard_at is None or boot_time_s() - heard_at > core.plan.timing.path_down_s:
+        if (runtime := self._runtime) is None:  # read on the caller's thread: waking the loop costs more
             return None
-        return peer.revision
+        peer, heard_at, timing = runtime.core.peer, runtime.core.peer_at, runtime.core.plan.timing
+        heard = heard_at is not None and boot_time_s() - heard_at <= timing.path_down_s
+        return peer.revision if peer and heard else None
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
         return look_for_one(self._book, port, address, timeout_s)

@@ -318,7 +318,7 @@ class NodeRuntime:
         if effects := self.core.wake(boot_time_s()):
             self.perform(effects)
         now = boot_time_s()
-        if now >= self.announcer.due:
+        if now >= self.announcer.due:  # saves two calls in nearly every turn
             self.announcer.step(now)
         if now >= self.advertiser.due:
             self.advertiser.step(now)

@@ -37,6 +37,7 @@ class UdpPath:
     def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:
         self.name, self.tag, self.ends = name, tag, ends
         self._socket: socket.socket | None = None
+        self._inbox: Inbox  #: set with the socket
         self.problem: str = Sentence("not opened yet")
         #: Its ends are being changed, and the other gateway was last heard over the new ones: nothing is sent here.
         self.quiet = False
