@@ -255,11 +255,10 @@ class Agent(ABC):
         if self._data is not None:
             self._data.when_shared(call)
 
-    def _housekeep(self) -> str:
+    def _housekeep(self) -> None:
         self._creator.expire()
         if self._maintenance_left_s() <= 0 and self._store.maintenance_until() is not None:
             self._store.set_maintenance_until(None)
-        return f"{self._store.event_count()} events kept"
 
     def _log_alarms(self) -> str:
         found = self._all_alarms()

@@ -151,8 +151,11 @@ class Archive:
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return id and time of a gateway's last row; zeros if it has none."""
-        rows = self._rows(f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_SOUND} ORDER BY id DESC LIMIT 1", node)
-        return rows[0] if rows else (0, 0.0)
+        return self._use(lambda db: _newest(db, table, node))
+
+    def cursors(self, node: str) -> dict[str, int]:
+        """Return the id of a gateway's last row, by table."""
+        return self._use(lambda db: {table: _newest(db, table, node)[0] for table in KEPT})
 
     def heads(self) -> list[Head]:
         """Return all events, by gateway and id."""
@@ -228,6 +231,11 @@ class Archive:
                 db.executescript(_SCHEMA)
             with db:
                 return work(db)
+
+
+def _newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
+    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_SOUND} ORDER BY id DESC LIMIT 1"
+    return db.execute(query, (node,)).fetchone() or (0, 0.0)
 
 
 def _number(db: sqlite3.Connection, node: str) -> int:

@@ -177,7 +177,7 @@ class Recorder:
 
         :raises ClusterError: the other gateway does not answer, runs an older version, or sent nonsense.
         """
-        after: Json = {table: self._archive.newest(table, node)[0] for table in KEPT}
+        after: Json = self._archive.cursors(node)
         target = self._rpc.peer()
         asked = time.time()
         reply = self._rpc.ask("history", PEER_TIMEOUT_S, target=target, **after)
@@ -204,7 +204,7 @@ class Recorder:
         for table in KEPT:
             if 0 < page["newest"][table] < after[table]:
                 self._archive.rewind(table, node, page["newest"][table])
-        reached = {table: self._archive.newest(table, node)[0] for table in KEPT}
+        reached = self._archive.cursors(node)
         return reached == after or all(reached[table] >= page["newest"][table] for table in KEPT)
 
     def _answer(self, _sender: str, arguments: Json) -> Json:
@@ -217,7 +217,7 @@ class Recorder:
         with suppress(ClusterError):  # a full disk: the rows that are there are still of use
             self.copy_own(pages=2)
         return {
-            "newest": {table: self._archive.newest(table, node)[0] for table in KEPT},
+            "newest": self._archive.cursors(node),
             "events": self._archive.events_after(node, after["event"], PAGE_BYTES),
             "samples": self._archive.samples_after(node, after["sample"], PAGE_SAMPLES),
             "received": received, "sent": time.time(),

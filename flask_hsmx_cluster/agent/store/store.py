@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Annotated, TypeVar
 from uuid import uuid4
 
-from sqlalchemy import delete, func, select
+from sqlalchemy import delete, select
 from sqlalchemy.orm import Session
 
 from ... import models as m
@@ -130,7 +130,7 @@ class NodeStore(RevisionLog):
 
     @contextmanager
     def _membership_session(self) -> Iterator[Session]:
-        """Open a transaction that changes node id, keys or settings, and clear the cache afterwards."""
+        """Open a transaction that changes a cached value, and clear the cache afterwards."""
         with self._lock:
             try:
                 with self._session() as session:
@@ -442,15 +442,18 @@ class NodeStore(RevisionLog):
 
     def pairing(self) -> PairingState | None:
         """Return the current pairing code. A code from an earlier boot is invalid, because its age is unknown."""
-        with self._session() as session:
+
+        def read(session: Session) -> PairingState | None:
             row = session.get(m.Pairing, 1)
             if row is None or row.boot_id != machine_boot_id():
                 return None
             return PairingState(row.code_hash, row.expires_at_s, row.joiner)
 
+        return self._remember("pairing", read)
+
     def set_pairing(self, state: PairingState | None) -> None:
         """Store the pairing code's state, or forget it."""
-        with self._session() as session:
+        with self._membership_session() as session:
             session.execute(delete(m.Pairing))
             if state is not None:
                 session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
@@ -472,13 +475,16 @@ class NodeStore(RevisionLog):
 
     def maintenance_until(self) -> Moment | None:
         """Return until when this gateway is in maintenance, or None."""
-        with self._session() as session:
+
+        def read(session: Session) -> Moment | None:
             row = session.get(m.Maintenance, 1)
             return Moment(row.boot_id, row.boot_s, row.wall) if row else None
 
+        return self._remember("maintenance", read)
+
     def set_maintenance_until(self, until: Moment | None) -> None:
         """Store until when this gateway is in maintenance."""
-        with self._session() as session:
+        with self._membership_session() as session:
             session.execute(delete(m.Maintenance))
             if until is not None:
                 session.add(m.Maintenance(id=1, **vars(until)))
@@ -517,11 +523,6 @@ class NodeStore(RevisionLog):
             query = query.where(m.Event.id < before)
         with self._session() as session:
             return events_from(session, session.scalars(query).all())
-
-    def event_count(self) -> int:
-        """Return how many events are kept."""
-        with self._session() as session:
-            return session.scalar(select(func.count()).select_from(m.Event)) or 0
 
 
 def _machine_digest(machine: str) -> str:

@@ -230,7 +230,7 @@ def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.M
     assert found[0]["evidence"][0] == "because" and len(found[0]["evidence"][1]) == 500
     assert found[0]["node"] == "A" and found[0]["at"].endswith("+00:00")
     assert store.events(limit=2, before=found[3]["id"]) == found[4:6]
-    assert store.event_count() == 10
+    assert len(store.events()) == 10
     store.close()
     with sqlite3.connect(store.path) as connection:
         assert connection.execute("SELECT count(*) FROM event_evidence").fetchone() == (20,)
@@ -266,7 +266,7 @@ def test_threads_share_it(store: NodeStore) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    assert not failed and store.reserved_term() == 309 and store.event_count() == 40
+    assert not failed and store.reserved_term() == 309 and len(store.events()) == 40
 
 
 # -- identity (a cloned disk must not be its original) ------------------------------------------------------------

@@ -36,7 +36,7 @@ def test_it_has_every_part_of_both_gateways(pair: Pair) -> None:
     found = collected(pair)
     assert [gateway["status"]["node"]["name"] for gateway in found["gateways"]] == ["gateway-1", "gateway-2"]
     assert all(gateway[part] for gateway in found["gateways"] for part in SUPPORT_PARTS)
-    assert len(found["gateways"][1]["events"]) == pair.world.b.store.event_count()
+    assert len(found["gateways"][1]["events"]) == len(pair.world.b.store.events())
     assert found["gateways"][1]["journal"]["agent"] and found["graphs"]["day"]["series"]["rtt_ms"]
     assert missing(found) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
