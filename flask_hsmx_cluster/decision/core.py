@@ -49,7 +49,7 @@ CLONE_HEARD_S = 5.0
 CLAIM_AGAIN_S = 60.0
 
 
-@dataclass
+@dataclass(slots=True)  # each heartbeat reads its fields hundreds of times
 class Core:
     """The decision state of one cluster member. ``began`` is the boot time at its start, s."""
 
@@ -72,15 +72,37 @@ class Core:
     peer_lost: bool = False
     renewed_at: float | None = None
     leased_s: float = 0.0  #: length of the last lease; the settings may have changed since
+    now: float = 0.0
+    served_since: float = 0.0
+    peer_was_active: bool = False
+    peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
+    behind: bool = False  #: the data may be older than the peer's
+    contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
+    beats_now: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
+    #: revisions of the settings with the same ports and addresses as those in force
+    alike: set[int] = field(default_factory=set)
+
+    data: DatabaseState = field(init=False)
+    takeover: Takeover = field(init=False)
+    lan: Lan = field(init=False)
+    stalls: Stalls = field(init=False)
+    restart: Restart = field(init=False)
+    preference: Failback = field(init=False)
+    arbiter: Arbiter = field(init=False)
+    active: Active = field(init=False)
+    passive: Passive = field(init=False)
+    terms: Terms = field(init=False)
+
+    _next_beat: float = 0.0
+    _beats: int = 0
+    _peer_asked_at: float = -NEVER
+    _clone_at: float = -NEVER
+    _out: list[Effect] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.now = self.began
-        self.since = self.began
+        self.now = self.since = self.served_since = self._next_beat = self.began
         self.maintenance = self.start.maintenance
-        self.served_since = self.began
-        self.peer_was_active = False
-        self.peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
-        self.behind = self.plan.data and self.start.behind  #: the data may be older than the peer's
+        self.behind = self.plan.data and self.start.behind
         self.data = DatabaseState(self)
         self.takeover = Takeover(self)
         self.lan = Lan(self)
@@ -91,14 +113,6 @@ class Core:
         self.active = Active(self)
         self.passive = Passive(self, self.began + self.start.hold_s, self.start.adopt)
         self.terms = Terms(self)
-        self._next_beat = self.began
-        self.contact_since = -NEVER  #: since when the peer has been heard without a long silence
-        self._beats = 0
-        self.beats_now = False  #: a heartbeat is sent in this very call of :meth:`wake`
-        self._peer_asked_at = self._clone_at = -NEVER
-        self._out: list[Effect] = []
-        #: revisions of the settings with the same ports and addresses as those in force
-        self.alike = {self.plan.revision}
         self.replan(self.plan, self.began)
         if self.start.claim:
             self.claim(Sentence("it created the cluster"), ())
@@ -285,21 +299,18 @@ class Core:
             revision=self.plan.revision,
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
-            ports=tuple(
-                PortReport(
-                    mac=facts[name].mac if name in facts else bytes(6),
-                    replies=name in facts and facts[name].replies,
-                    mute=name in facts and facts[name].mute,
-                    carrier=port.carrier,
-                    holds=holds,
-                    strangers=port.strangers(self.now),
-                    peer_seen=port.peer_heard_at is not None
-                    and self.now - port.peer_heard_at < self.plan.timing.path_down_s,
-                    unseen=self.role is Role.PASSIVE and self.passive.unseen(port),
-                    answered=self.role is Role.PASSIVE and (port.answered_at or -NEVER) >= self.since,
-                )
-                for name, port in self.ports.items()
-            ),
+            ports=tuple([self._report(port, facts.get(name), holds) for name, port in self.ports.items()]),
+        )
+
+    def _report(self, port: PortEvidence, facts: PortFacts | None, holds: bool) -> PortReport:
+        passive, heard_at = self.role is Role.PASSIVE, port.peer_heard_at
+        return PortReport(
+            facts.mac if facts else bytes(6), port.carrier, holds, port.strangers(self.now),
+            peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
+            unseen=passive and self.passive.unseen(port),
+            answered=passive and (port.answered_at or -NEVER) >= self.since,
+            replies=facts is not None and facts.replies,
+            mute=facts is not None and facts.mute,
         )
 
     # Events ---------------------------------------------------------------------------------------------
@@ -317,7 +328,7 @@ class Core:
             self._peer_asked_at = self.now
             self.do(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
-            return  # the path works, but the sender may be dead: a guest could have delayed the message
+            return  # the path works, but this is a copy, or a guest has delayed it and its sender may be dead
         if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
             self.stalls.watch(self.now - self.peer_at)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:

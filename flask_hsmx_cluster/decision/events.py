@@ -21,7 +21,7 @@ class Heard:
     beat: Heartbeat
     #: round trip measured with it, s, or None
     rtt_s: float | None = None
-    #: a later message was heard before, on another path: only the path's evidence counts
+    #: it, or a later message, was heard before on another path: only the path's evidence counts
     stale: bool = False
     #: when the message of ours that it echoes was sent, boot time in s, or None
     echo_at: float | None = None

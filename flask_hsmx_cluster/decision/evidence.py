@@ -111,7 +111,7 @@ class Reading(Enum):
     BLIND = "blind"
 
 
-@dataclass
+@dataclass(slots=True)
 class PathEvidence:
     """Observations on one path."""
 
@@ -157,7 +157,7 @@ class PathEvidence:
         return max(0.0, 100.0 * (1 - (last - first) / took)) if took > 0 else 0.0
 
 
-@dataclass
+@dataclass(slots=True)
 class PortEvidence:
     """Observations on one virtual-IP port."""
 

@@ -59,6 +59,8 @@ SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
 _RTT_RING = 64
 #: A longer round trip counts as a stall, s.
 _MAX_RTT_S = 0.25
+#: The same content within this time is one message that came over several paths, s. Probes are further apart.
+_COPIES_WITHIN_S = 0.002
 _EVICTION_MAGIC = b"HXD"
 _EVICTION = struct.Struct("!3sB8s8s")
 #: Least time between eviction notices on a path, s: replayed heartbeats must not make us flood the network.
@@ -87,7 +89,7 @@ class Received:
     rtt_s: float | None
     #: when the message of ours that it echoes was sent, boot time in s, as far back as is kept
     echo_at: float | None = None
-    #: a later message was heard before, on another path: this one shows that its path works, nothing more
+    #: it, or a later message, was heard before on another path: this one shows that its path works, nothing more
     stale: bool = False
 
 
@@ -103,7 +105,7 @@ class Clone:
     proven: bool
 
 
-@dataclass
+@dataclass(slots=True)
 class _PathState:
     heard: int = 0
     heard_at: float = 0.0
@@ -172,6 +174,7 @@ class Codec:
         self._paths = defaultdict[int, _PathState](_PathState)
         self._counter = 0
         self._newest = 0
+        self._news = (b"", 0.0)  #: the body of the last message that was not stale, and when it came
         self._packed: tuple[Heartbeat | None, bytes] = (None, b"")
 
     def encode(self, beat: Heartbeat, tag: int, now: float, response: bytes | None = None) -> bytes:
@@ -236,7 +239,8 @@ class Codec:
             return self._check_clone(challenge, response, path_tag_ == tag)
         if sender != self.peer or path_tag_ != tag:
             return DropReason.STRANGER
-        beat = _parse_body(data[_HEADER.size : -_MAC_SIZE])
+        body = data[_HEADER.size : -_MAC_SIZE]
+        beat = _parse_body(body)
         if beat is None:
             return DropReason.MALFORMED
         path = self._paths[tag]
@@ -251,8 +255,17 @@ class Codec:
         path.heard, path.heard_at = counter, now
         sent = path.sent.get(echo)
         rtt = now - sent - echo_age_us / 1e6 if sent is not None else None
-        stale, self._newest = counter < self._newest, max(counter, self._newest)
-        return Received(beat, rtt if rtt is not None and 0 <= rtt < _MAX_RTT_S else None, sent, stale)
+        return Received(beat, rtt if rtt is not None and 0 <= rtt < _MAX_RTT_S else None, sent,
+                        self._is_stale(counter, body, now))
+
+    def _is_stale(self, counter: int, body: bytes, now: float) -> bool:
+        if counter < self._newest:
+            return True
+        self._newest = counter
+        if body == self._news[0] and now - self._news[1] < _COPIES_WITHIN_S:
+            return True
+        self._news = (body, now)
+        return False
 
     def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
         """A proof is worth something once: after it we draw another challenge, or a recording of it would count."""
@@ -264,7 +277,7 @@ class Codec:
     def _accept(self, incarnation: bytes) -> None:
         self._peer_incarnation = incarnation
         self._challenge = self._challenges.draw()
-        self._newest = 0
+        self._newest, self._news = 0, (b"", 0.0)
         for path in self._paths.values():
             path.heard, path.heard_at = 0, 0.0
 

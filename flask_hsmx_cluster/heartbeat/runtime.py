@@ -58,7 +58,7 @@ MAX_UNICAST = 6
 SEEN_INTERVAL_S = 0.004
 
 
-@dataclass
+@dataclass(slots=True)
 class WatchedPort:
     """A port by which the peer is watched: its packet socket and the frames of its addresses.
 

@@ -10,6 +10,7 @@ from ..decision import tables
 from ..decision.core import Core
 from ..decision.evidence import PathEvidence, PortEvidence
 from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from .datagram import DropReason
 
@@ -247,8 +248,6 @@ def snapshot(
             "arbiter": None,
             "counters": {},
         }
-    from ..linux.clock import boot_time_s
-
     core, now = runtime.core, boot_time_s()
     return {
         "node": {

@@ -259,3 +259,16 @@ def test_a_proof_of_a_clone_keeps_the_peer_from_nothing() -> None:
     restarted = codec(B, A, incarnation=7)
     greet(restarted, one)
     assert isinstance(one.decode(restarted.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+
+
+@pytest.mark.parametrize(
+    ("kind", "later_s", "stale"),
+    [(MessageType.BEAT, 0.001, True), (MessageType.BEAT, 0.005, False), (MessageType.OFFER, 0.0, False)],
+)
+def test_a_message_that_comes_over_two_paths_is_news_once(kind: MessageType, later_s: float, stale: bool) -> None:
+    a, b = codec(A, B), codec(B, A, 2)
+    greet(a, b)
+    first = b.decode(a.encode(beat(), SYNC, 2.0), SYNC, 2.0)
+    second = b.decode(a.encode(beat(kind), LAN, 2.0), LAN, 2.0 + later_s)
+    assert isinstance(first, Received) and isinstance(second, Received)
+    assert (first.stale, second.stale) == (False, stale)

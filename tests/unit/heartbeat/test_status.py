@@ -12,10 +12,10 @@ from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
+from flask_hsmx_cluster.heartbeat import status
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
 from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapshot
-from flask_hsmx_cluster.linux import clock
 from flask_hsmx_cluster.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
@@ -54,7 +54,7 @@ def data_alarms(runtime: Any, now: float) -> dict[str, str]:
 
 
 def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(clock, "boot_time_s", lambda: now)
+    monkeypatch.setattr(status, "boot_time_s", lambda: now)
     return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
@@ -62,7 +62,7 @@ def showing_of(
     runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
-    monkeypatch.setattr(clock, "boot_time_s", lambda: now)
+    monkeypatch.setattr(status, "boot_time_s", lambda: now)
     showing = {alarm.key: alarm for alarm in alarms(runtime, now, known)}
     return showing, snapshot(runtime, AlarmRegistry(), None, 0, known)["data"]
 
@@ -132,7 +132,7 @@ def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.Mo
         SimpleNamespace(address=ip_interface(address), port="lan0") for address in ("10.0.0.100/24", "2001:db8::100/64")
     ]
     runtime.lease.refused[2, "2001:db8::100"] = KernelRefusal("Permission denied", 3)
-    monkeypatch.setattr(clock, "boot_time_s", lambda: NOW)
+    monkeypatch.setattr(status, "boot_time_s", lambda: NOW)
     v4, v6 = snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
     assert (v4["held"], v4["reading"]) == (True, "held")
     assert (v6["held"], v6["reading"]) == (False, "refused") and "Permission denied" in v6["text"]
