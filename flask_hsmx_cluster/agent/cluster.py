@@ -20,7 +20,7 @@ from ..heartbeat import topology
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import Key, Membership
 from ..interfaces import config as interfaces_config
-from ..interfaces.manager import Addresses, AddressSetter, InterfaceManager
+from ..interfaces.own_addresses import Addresses, AddressSetter, OwnAddresses
 from ..preflight.checks import MIN_PROTOCOL, Facts
 from ..preflight.cloned_image import digest
 from ..sentence import Sentence
@@ -54,7 +54,7 @@ class Cluster:
         self.heartbeat = heartbeat
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
-        self._own = InterfaceManager(config.state_dir, store.record, config.own_addresses == "host", setter)
+        self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", setter)
         self.table = PacketTable(config.firewall == "table", store.record)
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False

@@ -10,11 +10,10 @@ from ..alarms import Alarm, next_step
 from ..errors import ClusterError, Replaced
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
+from ..settings.manager import RETRIED
 from ..settings.revisions import Heads
 from ..version import PROTOCOL, __version__
 from .wiring import Agent
-
-_RETRIED = Sentence("The agent retries automatically every few seconds.")
 
 
 class AgentStatus(Agent):
@@ -118,38 +117,27 @@ class AgentStatus(Agent):
     def _alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> list[dict[str, Any]]:
         now, quarantine = boot_time_s(), self._data_admin.alarms() if self._data_admin else ()
         self._registry.update((*self._membership_alarms(heads, not_in_force), *quarantine), now)
-        found = [*self._registry.as_dicts(now), *self._other_managers.registry.as_dicts(now)]
+        found = self._registry.as_dicts(now)
         for manager in self._managers:
             if heads is not None or manager is not self._arbiter:  # a standalone gateway needs no arbiter
                 found += manager.alarm_status()
         return found
 
     def _membership_alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> Iterator[Alarm]:
-        unfit, undelivered, foreign = self._revisions.unfit, self._revisions.undelivered, self._cluster.foreign
+        foreign = self._cluster.foreign
         if isinstance(not_in_force, Replaced):
             yield Alarm("replaced", "critical", not_in_force.message, not_in_force.remedy)
         elif not_in_force is not None:
             yield Alarm("settings_not_in_force", "critical",
                         Sentence("The cluster settings are not in force on this gateway: %(why)s",
                                  why=not_in_force.message),
-                        joined([not_in_force.remedy, _RETRIED]))  # fmt: skip
-        if unfit is not None:
-            yield Alarm("settings_unfit", "critical",
-                        Sentence("The two gateways have different settings: the latest do not fit one of them. "
-                                 "%(why)s", why=unfit.message),
-                        joined([unfit.remedy, Sentence("Or change the settings."), _RETRIED]))  # fmt: skip
+                        joined([not_in_force.remedy, RETRIED]))  # fmt: skip
         if foreign:
             yield Alarm(
                 "foreign_machine", "critical",
                 Sentence("The node store was written on another machine. This gateway stays out of the cluster."),
                 Sentence("If this disk is a copy, join the cluster again here. The original is not affected. If this "
                          "machine's network cards are only late, it rejoins automatically when one appears."),
-            )  # fmt: skip
-        if heads is not None and heads.conflict is not None:
-            yield Alarm(
-                "settings_conflict", "warning",
-                Sentence("Both gateways were edited while they could not reach each other."),
-                Sentence("Compare the two versions of the settings and choose one, or run `flask cluster settings`."),
             )  # fmt: skip
         if heads is None and not foreign and self._store.joining() is not None:
             yield Alarm(
@@ -158,5 +146,3 @@ class AgentStatus(Agent):
                 Sentence("The agent retries automatically. Check that the other gateway is reachable. If it is gone "
                          "for good, choose “Cancel joining” or run `flask cluster leave --force`."),
             )  # fmt: skip
-        if undelivered is not None:
-            yield Alarm("settings_undelivered", "critical", undelivered.message, joined([undelivered.remedy, _RETRIED]))

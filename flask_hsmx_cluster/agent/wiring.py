@@ -17,8 +17,8 @@ from ..heartbeat.topology import Membership
 from ..heartbeat.worker_clients import ServicesClient, ServicesProcess
 from ..history.manager import HistoryManager
 from ..history.support import Support
-from ..interfaces.manager import AddressSetter
-from ..interfaces.other_managers import WATCH_INTERVAL_S, ManagersWatch
+from ..interfaces.manager import InterfaceManager
+from ..interfaces.own_addresses import AddressSetter
 from ..linux.clock import boot_time_s
 from ..notify.manager import NotifyManager
 from ..peer import http_client
@@ -49,10 +49,8 @@ from .store.store import NodeStore
 from .workers import FilesProcess, ReplicatorProcess
 
 #: Periods of the jobs, s.
-DELIVER_INTERVAL_S = 5.0
 FINISH_INTERVAL_S = 10.0
 IN_FORCE_INTERVAL_S = 5.0
-OWN_ADDRESSES_INTERVAL_S = 5.0
 PREFERRED_INTERVAL_S = 5.0
 HOUSEKEEPING_INTERVAL_S = 60.0
 ALARMS_INTERVAL_S = 5.0
@@ -119,12 +117,12 @@ class Agent(ABC):
         self._joining = Joining(self._cluster, self._rpc, post, self._data)
         self._leaving = Leaving(self._cluster, self._rpc, self._creator, self._hand_over)
         self._warm_up: Callable[[], None] = self._data.warm_up_handover if self._data else lambda: None
-        self._other_managers = ManagersWatch()
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
-        managers = (self._settings.trials, self._path_mtu, self._firewall, self._notifier, self._renewal, self._data,
-                    self._services, self._pppoe, self._conntrack, self._files, self._history, self._rehearsals,
-                    arbiter)  # fmt: skip
+        self._interfaces = InterfaceManager(self._cluster)
+        managers = (self._settings, self._interfaces, self._settings.trials, self._path_mtu, self._firewall,
+                    self._notifier, self._renewal, self._data, self._services, self._pppoe, self._conntrack,
+                    self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
@@ -231,11 +229,8 @@ class Agent(ABC):
     def periodic_jobs(self) -> Periodic:
         """Return period (s) and work of each periodic job, by name; the work returns its result in words."""
         return {
-            "deliver settings": (DELIVER_INTERVAL_S, self._revisions.deliver),
             "finish joining": (FINISH_INTERVAL_S, self._joining.finish),
             "put settings in force": (IN_FORCE_INTERVAL_S, self._come_into_force),
-            "own addresses": (OWN_ADDRESSES_INTERVAL_S, self._cluster.restore_own_addresses),
-            "network managers": (WATCH_INTERVAL_S, self._look_at_managers),
             PREFERRED_JOB: (lambda: PREFERRED_INTERVAL_S if self._has_preferred() else DORMANT_S,
                             self._look_at_preference),
             "housekeeping": (HOUSEKEEPING_INTERVAL_S, self._housekeep),
@@ -264,10 +259,6 @@ class Agent(ABC):
         found = self._all_alarms()
         self._alarm_log.look(found, boot_time_s())
         return f"{len(found)} alarms"
-
-    def _look_at_managers(self) -> str:
-        heads = self._cluster.heads()
-        return self._other_managers.look(heads.applied.settings if heads else None)
 
     def _has_preferred(self) -> bool:
         heads = self._cluster.heads()

@@ -16,10 +16,8 @@ from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
 
-from ..alarms import Alarm, AlarmRegistry
 from ..errors import Finding
 from ..heartbeat import topology
-from ..linux.clock import boot_time_s
 from ..linux.netlink import RequestSocket
 from ..linux.ports import forwards
 from ..sentence import Sentence
@@ -43,7 +41,6 @@ _LISTS = {
 _ADDRESS = re.compile(r"[0-9A-Fa-f:.]{3,45}")
 _TRUE = {"1", "yes", "y", "true", "t", "on"}
 _FALSE = {"0", "no", "n", "false", "f", "off"}
-WATCH_INTERVAL_S = 60.0
 _UNMANAGE = Sentence("On both gateways, configure that program to leave the interface's other addresses alone.")
 _REMEDIES = {
     "systemd-networkd": Sentence(
@@ -329,24 +326,8 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
                           blocking=False)
 
 
-class ManagersWatch:
-    """The periodic job that turns these findings into alarms."""
-
-    def __init__(self) -> None:
-        self.registry = AlarmRegistry(unique="text")  # several findings can have one key
-
-    def look(self, settings: Settings | None) -> str:
-        """Update the alarms, and describe the other programs."""
-        if settings is None:
-            self.registry.clear()
-            return "not in a cluster"
-        managers, now = managers_of(settings), boot_time_s()
-        found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        self.registry.update((Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found), now)
-        return "; ".join(_words(manager) for manager in managers) or "nothing else configures the network"
-
-
-def _words(manager: OtherManager) -> str:
+def in_words(manager: OtherManager) -> str:
+    """Return what a program does with the shared ports."""
     if manager.removes:
         return f"{manager.name} manages {_few(manager.removes)}, and takes foreign addresses away"
     if manager.lists:

@@ -1,13 +1,16 @@
-"""The verbs that save settings, list former revisions, and go back to one."""
+"""Saves settings, delivers them to the other gateway, lists former revisions, and goes back to one."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from ..agent.cluster import Cluster
+from ..agent.manager import Manager
+from ..agent.scheduler import Periodic
+from ..alarms import Alarm
 from ..errors import RequestRefused
 from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
+from ..sentence import Sentence, joined
 from . import differences
 from .model import Settings, to_dict
 from .revisions import Revision
@@ -15,8 +18,11 @@ from .sync import SettingsSync
 from .trial import Trials
 from .values import Json
 
+DELIVER_INTERVAL_S = 5.0
+RETRIED = Sentence("The agent retries automatically every few seconds.")
 
-class SettingsManager:
+
+class SettingsManager(Manager):
     """Saves settings for good, on trial, or as a dry run.
 
     :param soon: runs a job now.
@@ -25,6 +31,25 @@ class SettingsManager:
     def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
         self._cluster, self._sync = cluster, sync
         self.trials = Trials(cluster, rpc, sync, soon)
+
+    def periodic_jobs(self) -> Periodic:
+        return {"deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver)}
+
+    def alarms(self) -> Iterator[Alarm]:
+        heads, unfit, undelivered = self._cluster.heads(), self._sync.unfit, self._sync.undelivered
+        if unfit is not None:
+            yield Alarm("settings_unfit", "critical",
+                        Sentence("The two gateways have different settings: the latest do not fit one of them. "
+                                 "%(why)s", why=unfit.message),
+                        joined([unfit.remedy, Sentence("Or change the settings."), RETRIED]))  # fmt: skip
+        if heads is not None and heads.conflict is not None:
+            yield Alarm(
+                "settings_conflict", "warning",
+                Sentence("Both gateways were edited while they could not reach each other."),
+                Sentence("Compare the two versions of the settings and choose one, or run `flask cluster settings`."),
+            )  # fmt: skip
+        if undelivered is not None:
+            yield Alarm("settings_undelivered", "critical", undelivered.message, joined([undelivered.remedy, RETRIED]))
 
     def save(self, settings: Settings, base_revision: int, confirm_within_s: int | None, dry_run: bool) -> Json:
         """Put settings in force. A dry run only checks them, and returns what would change."""

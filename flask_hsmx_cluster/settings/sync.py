@@ -16,7 +16,7 @@ from ..agent.store.revision_log import Origin
 from ..agent.store.store import PeerFacts, wall_time
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat import topology
-from ..interfaces import manager as interfaces_manager
+from ..interfaces.own_addresses import check_new
 from ..linux.clock import boot_time_s
 from ..networks.config import Alias, Network
 from ..networks.rules import entries
@@ -231,7 +231,7 @@ class SettingsSync:
 
         yield from address_conflicts.check_virtual_ips(new, probe)
         other = self._cluster.require_heads().there
-        yield from interfaces_manager.check_new(settings, present, other.settings if other else present, ports, probe)
+        yield from check_new(settings, present, other.settings if other else present, ports, probe)
         yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
 
     def _change_to(self, revision: Revision) -> dict[str, Any]:

@@ -5,12 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Hashable
 from typing import Any
-from unittest import mock
 
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.control_server import ControlServer
 from flask_hsmx_cluster.agent.store.store import PeerFacts
-from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.control import MAX_LINE, VERBS
 from flask_hsmx_cluster.errors import ClusterError
 from tests.unit.gateways import ENDS_OF_B
@@ -43,7 +41,7 @@ class Fuzzed(Target):
         service = self._of.world.a.service
         self._server = ControlServer(self._of.world.a.config, service)
         # What answers or does not is another target's business, and waiting for it costs executions.
-        service._other_managers = mock.Mock(look=lambda settings: "", registry=AlarmRegistry())
+        service._interfaces.watch = lambda: ""
         facts = self._of.world.a.store.peer()
         assert isinstance(facts, PeerFacts)
 

@@ -12,7 +12,6 @@ import pytest
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.interfaces import other_managers
 from flask_hsmx_cluster.interfaces.other_managers import OtherManager
 from flask_hsmx_cluster.linux.clock import Moment
 from flask_hsmx_cluster.peer.rpc import SealProblem
@@ -497,7 +496,7 @@ def test_what_else_configures_the_shared_ports_is_in_preflight_alarms_and_jobs(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     there = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
-    monkeypatch.setattr(other_managers, "managers_of", lambda _settings: there)
+    monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: there)
     monkeypatch.setattr(runner, "managers_of", lambda _settings: there)
     report = world.a.service.preflight()
     assert {"key": "managers", "text": "No other program configures the shared interfaces",

@@ -23,7 +23,7 @@ from flask_hsmx_cluster.interfaces import edit
 from flask_hsmx_cluster.interfaces import rules as interfaces_rules
 from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
 from flask_hsmx_cluster.interfaces.edit import Row
-from flask_hsmx_cluster.interfaces.manager import FILE, check_new
+from flask_hsmx_cluster.interfaces.own_addresses import FILE, check_new
 from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.preflight import checks
 from flask_hsmx_cluster.settings import revisions, rules

@@ -13,7 +13,6 @@ from flask_hsmx_cluster.interfaces import other_managers
 from flask_hsmx_cluster.interfaces.other_managers import (
     MAX_BYTES,
     MAX_SEARCHED,
-    ManagersWatch,
     OtherManager,
     check_forwarding,
     check_managers,
@@ -183,20 +182,6 @@ def test_what_is_found_is_told_with_a_remedy_and_blocks_nothing() -> None:
     ], routes=True))  # fmt: skip
     assert [(one.key, one.blocking) for one in found] == [("port_managed", False), ("address_listed", False)]
     assert "addresses and routes" in found[0].text and "KeepConfiguration=yes" in found[0].remedy
-
-
-def test_the_watch_tells_since_when_and_forgets_what_was_mended(monkeypatch: pytest.MonkeyPatch) -> None:
-    there = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
-    monkeypatch.setattr(other_managers, "managers_of", lambda _settings: there)
-    watch, wanted = ManagersWatch(), from_dict(settings_of_one())
-    assert "manages lan0" in watch.look(wanted)
-    before = watch.registry.as_dicts(1e9)
-    monkeypatch.setattr(other_managers, "boot_time_s", lambda: 1e9)
-    watch.look(wanted)
-    assert watch.registry.as_dicts(1e9) == before and before[0]["key"] == "port_managed"
-    there.clear()
-    assert watch.look(wanted) == "nothing else configures the network" and watch.registry.raised() == []
-    assert watch.look(None) == "not in a cluster"
 
 
 def test_a_port_that_is_advertised_and_does_not_forward_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
