@@ -57,4 +57,4 @@ def _hours(results: Results, cases: Sequence[str], runs: int, prefix: str, arbit
 
 def _false_failovers(seed: int) -> int:
     outcome = run(lossy(seed, 60.0))
-    return outcome.reigns - 1 + len(outcome.violations)
+    return outcome.terms - 1 + len(outcome.violations)

@@ -25,7 +25,7 @@ from .record import FAULT, LOST, NUMBERED, WORKED, Record
 from .schedule import Episode, Planned, episodes
 from .site import Site, site
 from .timeline import draw
-from .verdict import Verdict, judge, reigns, title
+from .verdict import Verdict, highest_terms, judge, title
 
 #: What a fault that cannot be done, or undone, raises.
 REFUSALS = (LabError, ClusterError, OSError, psycopg.Error, subprocess.SubprocessError)
@@ -142,12 +142,12 @@ class Run:
 
     def _use(self, place: Site, wanted: Iterator[Episode], deadline: float) -> bool:
         """Run episodes on a pair; return whether it takes a new one to go on."""
-        reigned: dict[str, int] = {}
+        earlier: dict[str, int] = {}
         for episode in wanted:
             began = time.monotonic()
             record = run_episode(place, episode)
-            verdict = judge(record, reigned)
-            reigned = {name: max(term, reigned.get(name, 0)) for name, term in reigns(record).items()}
+            verdict = judge(record, earlier)
+            earlier = {name: max(term, earlier.get(name, 0)) for name, term in highest_terms(record).items()}
             record.append_to(self.lines)
             if verdict.violations:
                 self._keep(record, verdict, place, episode.number)

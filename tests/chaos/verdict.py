@@ -64,10 +64,10 @@ class Verdict:
     violations: tuple[Violation, ...]
 
 
-def judge(record: Record, reigned: Mapping[str, int] | None = None) -> Verdict:
+def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
     """Judge one episode.
 
-    :param reigned: the highest term of each gateway's reigns before it, see :func:`reigns`.
+    :param earlier: the highest term of each gateway before it, see :func:`highest_terms`.
     """
     faults = record.of(FAULT)
     struck = [fault for fault in faults if not _refused(fault).startswith("not done")]
@@ -87,7 +87,7 @@ def judge(record: Record, reigned: Mapping[str, int] | None = None) -> Verdict:
     lost = sum(int(span.more["count"]) for span in record.of(LOST))
     worked = record.last(WORKED)
     converged_s = worked.ms / 1000 if worked is not None and worked.what == "in order" else None
-    violations = [*_term(record, reigned or {})]
+    violations = [*_term(record, earlier or {})]
     if two_ms > allowed.two_ms:
         violations.append(Violation(
             "two_holders", f"two gateways had an address for {two_ms:.1f} ms, bound {allowed.two_ms:.0f}: {allowed.why}"
@@ -156,9 +156,9 @@ def _both_started(record: Record, since: float) -> float:
 
 def _moved(record: Record, allowed: Bound) -> Iterator[Violation]:
     """What may cost nothing may not move the role either."""
-    reigned = {(each, span.more["term"]) for each in GATEWAYS for span in record.of(lane(ROLE, each), "active")}
-    if len(reigned) > 1:
-        yield Violation("moved_for_nothing", f"the role moved {len(reigned) - 1} times: {allowed.why}")
+    terms = {(each, span.more["term"]) for each in GATEWAYS for span in record.of(lane(ROLE, each), "active")}
+    if len(terms) > 1:
+        yield Violation("moved_for_nothing", f"the role moved {len(terms) - 1} times: {allowed.why}")
 
 
 def _served_twice(record: Record, allowed: Bound) -> Iterator[Violation]:
@@ -206,20 +206,20 @@ def _unheld(record: Record) -> Iterator[Interval]:
             until = max(until, end)
 
 
-def reigns(record: Record) -> dict[str, int]:
-    """Return the highest term of each gateway's reigns in an episode."""
+def highest_terms(record: Record) -> dict[str, int]:
+    """Return the highest term of each gateway in an episode."""
     return {gateway: max((int(span.more["term"]) for span in record.of(lane(ROLE, gateway), "active")), default=0)
             for gateway in GATEWAYS}
 
 
-def _term(record: Record, reigned: Mapping[str, int]) -> list[Violation]:
-    """The term of a gateway's reigns only grows. (Two gateways may use one number: a term is number and gateway.)"""
+def _term(record: Record, earlier: Mapping[str, int]) -> list[Violation]:
+    """A gateway's term only grows. (Two gateways may use one number: a term is number and gateway.)"""
     found: list[Violation] = []
     for gateway in GATEWAYS:
-        last = reigned.get(gateway, 0)
+        last = earlier.get(gateway, 0)
         for span in record.of(lane(ROLE, gateway), "active"):
             if (term := int(span.more["term"])) < last:
-                found.append(Violation("term", f"gateway {gateway} reigned in term {term} after {last}"))
+                found.append(Violation("term", f"gateway {gateway} was active in term {term} after {last}"))
             last = max(last, term)
     return found
 

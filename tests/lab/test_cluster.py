@@ -150,7 +150,7 @@ def test_killed_and_restarted_within_its_lease_goes_on(lab: Lab, watch: AddressW
         lab.a.wait_until_ready()
         assert within(20, lambda: lab.a.role() == "active"), lab.a.log("agent")[-1000:]
         status = lab.a.call("status")["node"]
-        assert (status["term"], lab.b.role()) == (term, "passive"), "it goes on with the same reign"
+        assert (status["term"], lab.b.role()) == (term, "passive"), "it goes on with the same term"
         assert "restarted" in status["why"]
         assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
         assert len(watch.held(lab.a.namespace, lab.virtual_ip)) <= 1, "it was never let go"

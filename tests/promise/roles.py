@@ -164,7 +164,7 @@ TWO_ACTIVE = Table(
 # Handing over --------------------------------------------------------------------------------------------------
 
 
-def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) -> str:
+def moves(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) -> str:
     core = active()
     mine, theirs = health
     if not taken:
@@ -180,7 +180,7 @@ def moves(taken: bool, heard: str, brake: bool, health: Any, under_way: bool) ->
     core.peer = told.get(heard)
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
     core.health.causes = set(mine)
-    if not brake:
+    if not damping:
         core.damping.moved(core.now, frozenset(mine))
     core._drain()
     core.active.move_for_health()
@@ -206,7 +206,7 @@ MOVES = Table(
         Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)}),
         Column("a failover is under way", YES_NO),
     ),
-    lambda health, heard, brake, taken, under_way: moves(taken, heard, brake, health, under_way),
+    lambda health, heard, damping, taken, under_way: moves(taken, heard, damping, health, under_way),
     ("**offers** the role", "keeps the role"),
 )  # fmt: skip
 

@@ -146,7 +146,7 @@ def test_it_ends_by_itself_when_nobody_renews_it(active: Side) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
-def test_it_ends_with_the_reign_and_the_next_one_begins_without(active: Side) -> None:
+def test_it_ends_with_the_term_and_the_next_one_begins_without(active: Side) -> None:
     be_slow(active, for_s=1e9)
     write_fence.revoke(active.connection)
     with client(active) as connection:
@@ -178,7 +178,7 @@ def test_a_transaction_that_was_begun_within_the_lease_does_not_end_after_it_eit
             late.commit()
 
 
-def test_a_lease_of_before_the_brake_was_known_goes_on(active: Side) -> None:
+def test_a_lease_of_before_the_throttle_was_known_goes_on(active: Side) -> None:
     """The firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
@@ -204,11 +204,11 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
     passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     replicator, statement = replicator_of(active), "INSERT INTO t (id, v) VALUES (%s, 'x')"
     slots = [active.slot]
-    brakes: list[int] = []
+    delays: list[int] = []
 
     def caught_up() -> bool:
         found = replicator.watch.look()
-        brakes.append(found["brake_ms"])
+        delays.append(found["brake_ms"])
         return bool(found["caught_up"])
 
     with Writers(lambda: client(active), statement, first=1) as writers:
@@ -217,7 +217,7 @@ def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Si
         FlushControl(lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots,
              lambda: NODE_IDS[0]).ensure_running()  # fmt: skip
         wait_until(caught_up)
-        assert max(brakes) > 0 == brakes[-1]
+        assert max(delays) > 0 == delays[-1]
         assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
         active.be_synchronous()
         before = len(writers.acknowledged)
@@ -232,17 +232,17 @@ def test_where_commits_are_never_to_wait_nobody_is_slowed_either(sides: tuple[Si
     passive = sides[1]
     passive.follow(active)
     replicators = {synchronous: replicator_of(active, synchronous) for synchronous in (True, False)}
-    brakes: dict[bool, set[int]] = {True: set(), False: set()}
+    delays: dict[bool, set[int]] = {True: set(), False: set()}
     with passive.server.connect(autocommit=False) as holds_up, client(active) as writer:
         holds_up.execute("LOCK TABLE t IN EXCLUSIVE MODE")
 
         def slows() -> bool:
             writer.execute("INSERT INTO t (v) VALUES ('x')")
             for synchronous, replicator in replicators.items():
-                brakes[synchronous].add(replicator.watch.look()["brake_ms"])
-            return bool(max(brakes[True]))
+                delays[synchronous].add(replicator.watch.look()["brake_ms"])
+            return bool(max(delays[True]))
 
         wait_until(slows)
-    assert brakes[False] == {0}
+    assert delays[False] == {0}
     for replicator in replicators.values():
         replicator.close()

@@ -70,7 +70,7 @@ def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(fo
     assert_disjoint(first, unseen, draw(b))
 
 
-def test_the_slots_begin_where_the_reign_began_although_the_promotion_did_not_wait_for_the_disk(
+def test_the_slots_begin_where_the_term_began_although_the_promotion_did_not_wait_for_the_disk(
     following: tuple[Side, Side],
 ) -> None:
     """What came before from the other gateway would count as changed on both, and need a person."""

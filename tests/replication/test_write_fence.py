@@ -279,7 +279,7 @@ def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_no
     assert rows(side, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
-def test_a_reading_of_an_earlier_reign_counts_for_none(sides: tuple[Side, Side]) -> None:
+def test_a_reading_of_an_earlier_term_counts_for_none(sides: tuple[Side, Side]) -> None:
     """A clean restart keeps it, and boot time may begin anew."""
     side, _ = sides
     side.promote(1)

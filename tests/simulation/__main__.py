@@ -64,7 +64,7 @@ def told(outcome: Outcome, as_json: bool) -> int:
             print(*(f"    {line}" for line in violation.recent), sep="\n")
         print(
             f"seed {outcome.seed}: {outcome.seconds / 60:.1f} minutes, {sum(outcome.faults.values())} faults, "
-            f"{outcome.reigns} reigns, {len(outcome.violations)} violations, digest {outcome.digest}"
+            f"{outcome.terms} terms, {len(outcome.violations)} violations, digest {outcome.digest}"
         )
     return 1 if outcome.violations else 0
 

@@ -32,7 +32,7 @@ class Database:
 
     :param rows: numbers of the writes that are in its tables; ``quarantine``: what was set aside at a rejoin.
     :param waiting: commits that wait for the other gateway.
-    :param follows: of which reign of the other gateway it has the stream.
+    :param follows: of which term of the other gateway it has the stream.
     """
 
     machine: Machine
@@ -41,7 +41,7 @@ class Database:
     silent: bool = False  #: it does not answer
     deaf: bool = False  #: nothing reaches it
     confirms: bool = True  #: the other one has everything in time
-    term: int | None = None  #: the reign for which it takes writes
+    term: int | None = None  #: the term for which it takes writes
     until_s: float = 0.0  #: boot time at which the right to write ends
     synchronous: bool = False
     shared: bool = False
@@ -257,8 +257,8 @@ class Replication:
     def _rejoin(self, active: Machine, other: Database) -> None:
         """Set aside what only the other one has, then make its tables those of the active gateway."""
         database, core = active.database, other.machine.core
-        reign = (active.name, database.term or 0)
-        if other.follows == reign:
+        source = (active.name, database.term or 0)
+        if other.follows == source:
             return
         able = (
             core is not None and core.role is Role.PASSIVE and core.peer is not None and core.peer_fresh()
@@ -271,7 +271,7 @@ class Replication:
         elif self.world.now >= other.rejoins_at:
             other.quarantine |= other.rows - database.rows
             other.rows = set(database.rows)
-            other.follows, other.rejoins_at, other.term = reign, None, None
+            other.follows, other.rejoins_at, other.term = source, None, None
 
     def _forget_what_is_safe(self, one: Database, other: Database) -> None:
         """What both have had at one time needs no further look: the sets stay small."""

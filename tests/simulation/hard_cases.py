@@ -150,7 +150,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "this delay doubles each time.",
         (
             "unit/decision/test_core.py::test_health_gets_worse_at_once_and_better_after_a_while",
-            "unit/decision/test_core.py::test_the_brake_doubles_and_an_operator_releases_it",
+            "unit/decision/test_core.py::test_the_damping_doubles_and_an_operator_releases_it",
             "simulation/test_services.py::test_a_check_that_fails_on_both_gateways_moves_nothing",
             f"{_MORE}::test_a_reference_that_is_dead_for_both_moves_nothing",
             f"{_MORE}::test_cables_that_flap_on_both_move_the_role_ever_more_rarely",
@@ -424,7 +424,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
             f"{_LAB}::test_hostile_datagrams_change_nothing_and_cost_no_memory",
             f"{_LAB}::test_a_recording_is_no_sign_of_life",
-            f"{_HOSTILE}::test_a_recording_of_an_earlier_reign_moves_nothing",
+            f"{_HOSTILE}::test_a_recording_of_an_earlier_term_moves_nothing",
             f"{_HOSTILE}::test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other",
             f"{_HOSTILE}::test_a_recording_of_the_dead_active_delays_no_take_over",
             f"{_HOSTILE}::test_forged_datagrams_move_nothing",

@@ -81,7 +81,7 @@ def summary(rows: list[dict[str, Any]]) -> dict[str, Any]:
         "hours": round(sum(row["seconds"] for row in rows) / 3600, 2),
         "faults": sum(faults.values()),
         "by_kind": dict(sorted(faults.items())),
-        "reigns": sum(row["reigns"] for row in rows),
+        "terms": sum(row["terms"] for row in rows),
         "violations": sum(len(row["violations"]) for row in rows),
         "violated_seeds": [row["seed"] for row in rows if row["violations"]],
         "shrinks": [shrinks(row) for row in rows if row["violations"]],
@@ -106,7 +106,7 @@ def hours(
         print(json.dumps(found))
     else:
         print(f"{found['hours']} simulated hours, {found['seeds']} seeds, {found['faults']} faults, "
-              f"{found['reigns']} reigns, {found['violations']} violations")  # fmt: skip
+              f"{found['terms']} terms, {found['violations']} violations")  # fmt: skip
         for line in found["shrinks"]:
             print(line)
     return 1 if found["violations"] else 0

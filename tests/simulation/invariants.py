@@ -169,7 +169,7 @@ class Checks:
         self._twice_since: float | None = None
         self.longest: dict[str, float] = {"two": 0.0, "two_parted": 0.0, "none": 0.0}
         self._missed = 0
-        self._returns: set[Term] = set()  #: reigns that began because the preferred gateway was well again
+        self._returns: set[Term] = set()  #: terms that began because the preferred gateway was well again
         self._returned_at = float("-inf")
         self.use = world.use["a"] if isinstance(world, ArbiterWorld) else ArbiterUse.NONE
         self._stood_s = sum(one.clocks.stood_s for one in world.machines.values())
@@ -273,7 +273,7 @@ class Checks:
 
     @staticmethod
     def _moved_in(machine: Machine) -> bool:
-        """Return whether settings gave it another address in its reign, which the other one's kernel had already."""
+        """Return whether settings gave it another address in its term, which the other one's kernel had already."""
         return machine.began_at < machine.changed_at and machine.peer.leased_at < machine.changed_at
 
     def _silenced(self, machine: Machine) -> bool:
@@ -373,7 +373,7 @@ class Checks:
             self.violate("confirmed_missing", f"{who} took over without {len(numbers)} writes")
 
     def _took(self, machine: Machine, term: Term) -> None:
-        """A gateway begins to reign in a term."""
+        """A gateway becomes active."""
         name = machine.name
         if term in self._terms:
             self.violate("term_twice", f"{name} took term {term} once more")
@@ -391,9 +391,9 @@ class Checks:
         world = self.world
         if self._twice_since is not None:
             self._look_at_services(self._twice_since)
-        reigning = [m.name for m in world.machines.values() if m.core is not None and m.core.role is Role.ACTIVE]
-        if len(reigning) != 1 or world.serving() != reigning:
-            self.violate("one_holder", f"active: {reigning}, serving: {world.serving()}")
+        leading = [m.name for m in world.machines.values() if m.core is not None and m.core.role is Role.ACTIVE]
+        if len(leading) != 1 or world.serving() != leading:
+            self.violate("one_holder", f"active: {leading}, serving: {world.serving()}")
             return
         for machine in world.machines.values():
             core = machine.core
@@ -403,7 +403,7 @@ class Checks:
             if core.health.causes and core.role is Role.ACTIVE:
                 self.violate("not_converged", f"{machine.name} is active in ill health: {core.health.causes}")
         if world.replication is not None:
-            self._data_is_whole(world.machines[reigning[0]])
+            self._data_is_whole(world.machines[leading[0]])
 
     def _data_is_whole(self, machine: Machine) -> None:
         replication = self.world.replication
@@ -438,7 +438,7 @@ class Checks:
 
     def moves(self) -> int:
         """Return how often the role has moved, less what a preferred gateway is promised."""
-        return len([term for term in self.world.reigns if term not in self._returns])
+        return len([term for term in self.world.terms if term not in self._returns])
 
     def returning(self) -> bool:
         """Return whether a preferred gateway is getting the role back, or has just got it: that is nobody's fault."""
@@ -451,14 +451,14 @@ class Checks:
 
     def returns(self) -> int:
         """Return how often a preferred gateway got the role back."""
-        return len(self.world.reigns) - self.moves()
+        return len(self.world.terms) - self.moves()
 
     def nothing_moved(self, before: int) -> None:
         """Since there were so many moves nothing has happened."""
         if self.moves() != before:
             self.violate("no_flapping", f"{self.moves() - before} moves while nothing happened")
 
-    def braked(self) -> bool:
+    def damped(self) -> bool:
         """Return whether a move for health has lately been made, so that the next one waits (``health_flapping``)."""
         return any(one.core and not one.core.damping.allows(one.core.now) for one in self.world.machines.values())
 
@@ -480,7 +480,7 @@ class Checks:
             self.violate("moved_for_nothing", f"{fault.kind} at the passive gateway moved the role {moves} times")
 
     def single(self, fault: Fault, was_active: str, stalled: bool = False) -> None:
-        """An episode of one fault has ended, which began while nothing was braked.
+        """An episode of one fault has ended, which began while nothing was damped.
 
         :param stalled: :meth:`stalled`, when it began.
         """

@@ -70,7 +70,7 @@ class SimulatedSession(NodeRuntime):
 
     def _claim(self, effect: events.Claim) -> None:
         self.machine.world.released.append(effect.released)
-        self.machine.begins_reign = not self.machine.goes_on_in(effect.term)
+        self.machine.begins_term = not self.machine.goes_on_in(effect.term)
         super()._claim(effect)
 
     def _ask(self) -> None:
@@ -78,28 +78,28 @@ class SimulatedSession(NodeRuntime):
         super()._ask()
 
 
-class SimulatedReignMemory:
+class SimulatedTermMemory:
     """What outlives the agent, but not the machine; see ``heartbeat/startup.py``."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._reign: ActiveTerm | None = None
+        self._term: ActiveTerm | None = None
 
-    def remember(self, reign: ActiveTerm | None) -> None:
+    def remember(self, term: ActiveTerm | None) -> None:
         if self._machine.trap is not None:
             self._machine.trap()
-        self._reign = reign
+        self._term = term
 
     def forget(self) -> None:
         self.remember(None)
 
     def recall(self, node: str, cluster: str) -> ActiveTerm | None:
-        reign = self._reign
-        return reign if reign is not None and (reign.node, reign.cluster) == (node, cluster) else None
+        term = self._term
+        return term if term is not None and (term.node, term.cluster) == (node, cluster) else None
 
     def lose(self) -> None:
         """The machine has lost its power."""
-        self._reign = None
+        self._term = None
 
 
 class Machine:
@@ -120,11 +120,11 @@ class Machine:
         self.held, self.leased_at, self.leased_for_s, self.lease_until = "", 0.0, 0.0, float("-inf")
         self.own_address = OWN_ADDRESSES[name]  #: of its port to the guests; "" while that is lost
         self.prefixlen, self.leased_route = 32, False  #: of the shared address, and whether a route came with it
-        self.began_at = float("-inf")  #: when its last reign began
+        self.began_at = float("-inf")  #: when its last term began
         self.changed_at = float("-inf")  #: when it took another address than it had before
         self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
         self.writer = SimulatedWriter(self)
-        self.reigns = SimulatedReignMemory(self)
+        self.term_memory = SimulatedTermMemory(self)
         self.keeper = FreshnessTracker(self.writer)  # type: ignore[arg-type]
         self.database = Database(self)
         self.followers = Followers(self)
@@ -133,7 +133,7 @@ class Machine:
         self.standing_still = False  #: in the midst of a turn
         self.back_at = 0.0  #: when its agent has started, or gone on from there, last
         self.terms: list[Term] = []
-        self.begins_reign = False  #: it has claimed, and its kernel has not taken the address yet
+        self.begins_term = False  #: it has claimed, and its kernel has not taken the address yet
         self.notes: list[events.Note] = []
         self.handovers: list[events.HandoverEnded] = []
         self.asked: list[float] = []  #: when it asked for the addresses
@@ -163,7 +163,7 @@ class Machine:
             terms = stock_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
             left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
             start = start_of(
-                plan.node, terms, self.reigns.recall(plan.node, CLUSTER), left_s, world.timing.boot_hold_s,
+                plan.node, terms, self.term_memory.recall(plan.node, CLUSTER), left_s, world.timing.boot_hold_s,
                 self.keeper.load(), now, claim, self.maintenance,
             )  # fmt: skip
             self.frozen = False
@@ -189,7 +189,7 @@ class Machine:
         lease = SimulatedLease(self, address)
         lease._held = kept
         anything: dict[str, Any] = {
-            "membership": self._membership(), "requests": self, "writer": self.writer, "term_memory": self.reigns,
+            "membership": self._membership(), "requests": self, "writer": self.writer, "term_memory": self.term_memory,
             "lease": lease, "udp": udp, "ethernet": ethernet,
             "watched": {"lan0": WatchedPort("lan0", DEVICE, self.mac, self.wire, frozenset({address}),  # type: ignore[arg-type]
                                             frozenset({address}))},
@@ -371,10 +371,10 @@ class Machine:
             self._wake(partial(self._address_event, RTM_DELADDR, self.held))
 
     def goes_on_in(self, term: Term) -> bool:
-        """Return whether a claim is a restarted agent's, whose kernel has kept the address since: no new reign.
+        """Return whether a claim is a restarted agent's, whose kernel has kept the address since: no new term.
 
         A kernel tells whole seconds. The agent cannot know of a lease that ends just before it goes on; but then nobody
-        else may have begun to reign.
+        else may have become active.
         """
         just_lost = self.world.now - self.lost_at < 1.0 and self.peer.began_at < self.lost_at
         return term in self.terms[-1:] and (self.holds() or just_lost)
@@ -392,10 +392,10 @@ class Machine:
         """Hold an address for a lease; the kernel also takes it where it had lapsed."""
         world, fresh = self.world, not self.holds(address)
         core = self.core
-        if core is not None and core.role is Role.ACTIVE and self.begins_reign:
-            self.begins_reign, self.began_at = False, world.now
+        if core is not None and core.role is Role.ACTIVE and self.begins_term:
+            self.begins_term, self.began_at = False, world.now
             self.terms.append(core.term)
-            world.reigns.append(core.term)
+            world.terms.append(core.term)
         if address != self.held:
             self.changed_at = world.now
         self.held, self.leased_at, self.leased_for_s = address, world.now, lease_s

@@ -102,14 +102,14 @@ class Outcome:
     violations: list[Violation]
     digest: str
     effects: int
-    reigns: int
+    terms: int
     longest: dict[str, float] = field(default_factory=dict)
 
     def as_dict(self) -> dict[str, Any]:
         return {
             "seed": self.seed, "seconds": round(self.seconds, 1), "faults": dict(sorted(self.faults.items())),
             "violations": [one.as_dict() for one in self.violations], "digest": self.digest,
-            "effects": self.effects, "reigns": self.reigns,
+            "effects": self.effects, "terms": self.terms,
             "longest": {name: round(value, 4) for name, value in self.longest.items()},
         }  # fmt: skip
 
@@ -174,7 +174,7 @@ def _run(case: Case, wall_factor: float) -> Outcome:
         checks.raised(error)
     return Outcome(
         case.seed, world.now - checks.began, injected, checks.violations, world.digest.hexdigest(), world.effects,
-        len(world.reigns), checks.longest,
+        len(world.terms), checks.longest,
     )  # fmt: skip
 
 
@@ -218,7 +218,7 @@ def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[
     world.forget_figures()
     world.watch()
     stalled, serving = checks.stalled(), "".join(world.serving())
-    stated = not checks.braked() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
+    stated = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
     returns = checks.returns()
     for fault in episode:
         world.at(max(0.0, checks.began + fault.at - world.now), _begin, world, checks, fault, injected)

@@ -36,7 +36,7 @@ def test_a_shorter_lease_is_renewed_in_its_own_time(after_s: float) -> None:
         if name == "a":
             world._do(machine, [events.Renew()])
     world.run(5)
-    assert active(world) == ["a"] and len(world.reigns) == 1 and world.none_longest == 0, world.log[-5:]
+    assert active(world) == ["a"] and len(world.terms) == 1 and world.none_longest == 0, world.log[-5:]
 
 
 def test_a_lease_that_was_short_has_lapsed_though_it_is_to_be_long() -> None:
@@ -56,10 +56,10 @@ def test_a_virtual_ip_that_changes_first_on_one_gateway_is_no_ill_health(world: 
     """The passive asks for an address that nobody has yet, or has any more, for as long as it takes."""
     world.change(author, 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log[-5:]
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
     world.change("b" if author == "a" else "a", 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.reigns) == 1 and world.both == 0, world.log[-5:]
+    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log[-5:]
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"], "unseen again counts"
@@ -73,7 +73,7 @@ def test_where_the_addresses_differ_a_short_silence_is_no_death(world: World) ->
     world.run(0.5)
     world.cut = set()
     world.run(1)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log[-5:]
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
     world.power_off("a")
     world.run(world.timing.lease_s + 0.2)
     assert active(world) == ["b"], "silent for a lease: gone"
@@ -157,7 +157,7 @@ def test_a_lease_that_the_kernel_does_not_renew_is_left_before_it_ends(interval_
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     world.forget_figures()
-    for name, other in ("ab", "ba", "ab"):  # moves while the brake is on cost nothing either
+    for name, other in ("ab", "ba", "ab"):  # moves while damping is on cost nothing either
         world.machines[name].refuses = True
         world.run(5)
         assert active(world) == [other], world.log[-5:]
@@ -171,12 +171,12 @@ def test_one_address_that_both_refuse_moves_the_role_once_and_an_operator_as_oft
         machine.refuses_one = True
     world.forget_figures()
     world.run(100)
-    assert active(world) == ["b"] and len(world.reigns) == 2, world.log[-5:]
+    assert active(world) == ["b"] and len(world.terms) == 2, world.log[-5:]
     for name in "ab":
         world.fail_over(world.other(name).name)
         world.run(100)
         assert active(world) == [name], world.log[-5:]
-    assert len(world.reigns) == 4 and world.none_longest < 0.05 and world.both == 0
+    assert len(world.terms) == 4 and world.none_longest < 0.05 and world.both == 0
 
 
 def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> None:
@@ -199,7 +199,7 @@ def test_one_refusal_in_passing_moves_nothing(world: World) -> None:
             world.run(0.01)
         world.machines["a"].refuses_one = False
         world.run(2)
-    assert active(world) == ["a"] and len(world.reigns) == 1
+    assert active(world) == ["a"] and len(world.terms) == 1
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
@@ -237,11 +237,11 @@ def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: i
     while active(world) != ["b"]:
         world.run(0.1)
     world.machines["a"].refuses = False
-    reigns = len(world.reigns)
+    terms = len(world.terms)
     world.forget_figures()
     world.fail_over("b", HandoverReason.STOP)
     world.run(5)
-    assert active(world) == ["a"] and len(world.reigns) == reigns + 1, world.log[-5:]
+    assert active(world) == ["a"] and len(world.terms) == terms + 1, world.log[-5:]
     assert world.none_longest < 0.1 and world.both == 0
 
 
@@ -328,13 +328,13 @@ def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(wor
     world.run(0.05)
     world.observers.clear()
     assert world.machines["b"].frozen and not world.holders()
-    before = len(world.reigns)
+    before = len(world.terms)
     world.run(0.4)
     assert active(world) == ["a"], world.log
     world.thaw("b")
     world.run(1)
     assert active(world) == ["a"] and world.both == 0, world.log
-    assert len(world.reigns) == before + 1, "B has claimed as well, if only for a moment"
+    assert len(world.terms) == before + 1, "B has claimed as well, if only for a moment"
 
 
 def test_a_move_for_health_that_fails_again_and_again_is_told_once_a_minute(world: World) -> None:
@@ -348,7 +348,7 @@ def test_a_move_for_health_that_fails_again_and_again_is_told_once_a_minute(worl
 
 
 def test_terms_grow_over_both_gateways(world: World) -> None:
-    """One that is back before it was missed says nothing of its former reign; the other one's comes after it."""
+    """One that is back before it was missed says nothing of its former term; the other one's comes after it."""
     for _ in range(3):  # its agent reserves new terms each time
         world.kill("a")
         world.run(0.3)
@@ -357,9 +357,9 @@ def test_terms_grow_over_both_gateways(world: World) -> None:
     for active_one in "ab":
         world.fail_over(active_one)
         world.run(2)
-    former = world.reigns[-1]
+    former = world.terms[-1]
     world.power_off("a", switched=True)
     world.run(0.05)
     world.power_on("a")
     world.run(5)
-    assert active(world) == ["b"] and world.reigns[-1].counter > former.counter > 10, world.reigns
+    assert active(world) == ["b"] and world.terms[-1].counter > former.counter > 10, world.terms

@@ -21,7 +21,7 @@ def test_a_passive_whose_lan_was_dead_does_not_get_the_role_when_it_is_back(seed
     world.run(2.6 + seed * 0.05)
     world.lan_up["b"] = True
     world.run(5)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("deaf_s", [2.4, 9.4, 15.0])
@@ -30,7 +30,7 @@ def test_a_passive_whose_port_hears_nothing_accuses_nobody_nor_when_it_hears_aga
     world.run(deaf_s)
     world.lan.deaf = set()
     world.run(5)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -42,7 +42,7 @@ def test_who_hands_over_while_its_port_hears_nothing_accuses_nobody_and_does_not
     world.run(0.3)
     world.fail_over("a")
     world.run(20)
-    assert active(world) == ["b"] and len(world.reigns) == 2, world.log
+    assert active(world) == ["b"] and len(world.terms) == 2, world.log
 
 
 @pytest.mark.parametrize("after_s", [4, 0])
@@ -59,7 +59,7 @@ def test_what_an_operator_moved_the_role_away_from_moves_it_again_when_the_other
     world.forget_figures()
     world.lan_up["b"] = False
     world.run(MOVE_WAIT_S + 5)
-    assert active(world) == ["a"] and len(world.reigns) == 3, world.log
+    assert active(world) == ["a"] and len(world.terms) == 3, world.log
     assert world.none_longest < (3 if after_s else MOVE_WAIT_S + 1), "it was not seen once before"
 
 

@@ -311,7 +311,7 @@ def test_terms_only_grow_and_are_unique() -> None:
         world.run(1)
         world.power_on(first)
         world.run(5)
-    counters = [term.counter for term in world.reigns]
+    counters = [term.counter for term in world.terms]
     assert len(counters) == 4 and counters == sorted(set(counters))
 
 

@@ -177,7 +177,7 @@ def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> No
 
 def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
     """Rule 8: first one gateway's, then the other one's, and so on for a quarter of an hour."""
-    moves = len(world.reigns)
+    moves = len(world.terms)
     for _ in range(45):
         ill = active(world)[0]
         world.machines[ill].tell(events.HealthReport(CARD, True))
@@ -186,7 +186,7 @@ def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
         world.run(5.5)
         world.machines[ill].tell(events.HealthReport(CARD, False))
         world.run(4.5)
-    assert 2 <= len(world.reigns) - moves <= 5, "60, 120, 240, 480 s apart"
+    assert 2 <= len(world.terms) - moves <= 5, "60, 120, 240, 480 s apart"
     assert world.both == 0 and world.none_longest < 0.05
 
 
@@ -308,6 +308,6 @@ def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World,
                 world.fail_over("b", HandoverReason.REQUEST)
                 world.run(2)
     assert len(active(world)) == 1 and world.serving() == active(world), world.log[-8:]
-    assert len(set(world.reigns)) == len(world.reigns) and world.both <= 0.05
+    assert len(set(world.terms)) == len(world.terms) and world.both <= 0.05
     for machine in world.machines.values():
         assert machine.terms == sorted(set(machine.terms))

@@ -83,7 +83,7 @@ def test_a_reference_that_is_dead_for_both_moves_nothing(lasts: float) -> None:
         world.run(lasts)
         world.lan.answered = {"a", "b"}
         world.run(10)
-        assert len(world.reigns) == 1, world.log
+        assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize(
@@ -102,14 +102,14 @@ def test_a_closed_gate_opens_after_three_leases(world: World, gate: events.Event
 
 def test_cables_that_flap_on_both_move_the_role_ever_more_rarely(world: World) -> None:
     """The cable of the active is pulled every 8 s, for 5 s: the second move waits 60 s."""
-    moves = len(world.reigns)
+    moves = len(world.terms)
     for _ in range(10):
         name = active(world)[0]
         world.set_carrier(name, "lan0", False)
         world.run(5)
         world.set_carrier(name, "lan0", True)
         world.run(3)
-    assert 1 <= len(world.reigns) - moves <= 2, world.log
+    assert 1 <= len(world.terms) - moves <= 2, world.log
     assert world.both == 0
 
 
@@ -121,7 +121,7 @@ def test_a_gateway_that_reboots_again_and_again_moves_nothing(world: World) -> N
         world.run(7)
         world.power_off("a")
         world.run(1)
-    assert active(world) == ["b"] and world.reigns[-1].counter == 2, world.log
+    assert active(world) == ["b"] and world.terms[-1].counter == 2, world.log
     assert world.both == 0
 
 

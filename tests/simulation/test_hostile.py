@@ -105,15 +105,15 @@ def counters(world: World) -> Counter[str]:
 
 def refused_without_a_move(world: World, shots: list[Shot]) -> Counter[str]:
     """Fire at a pair whose active gateway is A, see that nothing moves, and return what was refused."""
-    reigns, before = list(world.reigns), counters(world)
+    terms, before = list(world.terms), counters(world)
     fire(world, shots, 10)
     world.run(12)
-    assert active(world) == world.holders() == ["a"] and world.reigns == reigns, world.log
+    assert active(world) == world.holders() == ["a"] and world.terms == terms, world.log
     assert world.both == world.none_longest == 0
     return counters(world) - before
 
 
-def test_a_recording_of_an_earlier_reign_moves_nothing(world: World) -> None:
+def test_a_recording_of_an_earlier_term_moves_nothing(world: World) -> None:
     """Signed by both, and true once: A handed over to B then, and let go of the address."""
     shots = replayed(record(world, 2, fail_over="a"))
     assert active(world) == ["b"]
@@ -143,9 +143,9 @@ def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
     world.run(10)
     assert len(active(world)) == 1 and world.holders() == active(world) and world.both == 0, world.log
     assert counters(world)[DropReason.UNPROVEN.value] > 100
-    reigns = list(world.reigns)
+    terms = list(world.terms)
     world.run(5)
-    assert world.reigns == reigns and world.both == 0
+    assert world.terms == terms and world.both == 0
 
 
 def test_a_recording_of_the_dead_active_delays_no_take_over(world: World) -> None:
@@ -201,8 +201,8 @@ def test_a_flood_over_the_guests_network_moves_nothing(world: World) -> None:
     """More at once than a socket keeps: what the gateways say to each other there is lost, and the cables suffice."""
     heard = record(world, 1)
     shots = [one for one in replayed(heard) + forged(world, heard) if one[0] in OF_GUESTS]
-    reigns = list(world.reigns)
+    terms = list(world.terms)
     fire(world, shots, 0.4, at_once=6 * SOCKET_HOLDS)
     world.run(3)
-    assert active(world) == world.holders() == ["a"] and world.reigns == reigns, world.log
+    assert active(world) == world.holders() == ["a"] and world.terms == terms, world.log
     assert world.both == world.none_longest == 0

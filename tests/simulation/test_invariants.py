@@ -238,7 +238,7 @@ def test_two_are_two_again_as_soon_as_both_are_back(faults: list[Fault]) -> None
     assert {one.name for one in checks.violations} == {"two_holders", "services_twice"}
 
 
-def test_a_term_is_not_used_by_two_reigns_of_one_gateway() -> None:
+def test_a_term_is_not_used_twice_by_one_gateway() -> None:
     """Not even by two that follow each other, where the disk has forgotten what it reserved."""
     world = World(seed=1)
     world.form()
@@ -249,7 +249,7 @@ def test_a_term_is_not_used_by_two_reigns_of_one_gateway() -> None:
     world.run(1)
     world.power_on("a")
     world.run(12)
-    assert len(world.reigns) == 2 and len(set(world.reigns)) == 1
+    assert len(world.terms) == 2 and len(set(world.terms)) == 1
     assert "term_twice" in [one.name for one in checks.violations]
 
 

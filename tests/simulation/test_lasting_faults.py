@@ -72,7 +72,7 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed(restarted: bool) -> N
         world.run(0.5)
         world.start("a", machine_boot=False)
     world.run(300)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("met_s", [0.4, 5])
@@ -87,7 +87,7 @@ def test_nor_when_the_two_had_just_met(met_s: float) -> None:
     world.run(met_s)
     world.lan.leave(world.machines["b"])
     world.run(300)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
@@ -104,7 +104,7 @@ def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
     for name in "ab":
         world.replan(name)
     world.run(300)
-    assert active(world) == ["b"] and len(world.reigns) == 2, world.log
+    assert active(world) == ["b"] and len(world.terms) == 2, world.log
     world.lan_up["a"] = True
     world.run(1)
     world.fail_over("b")
@@ -140,7 +140,7 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_n
         world.lan.leave(world.machines["b"])
         world.power_on("b")
     world.run(300)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("frozen", [False, True])

@@ -20,9 +20,9 @@ def test_an_active_gateway_that_is_back_before_it_was_missed_is_not_waited_for(w
 def test_a_listener_whose_kernel_still_answers_is_waited_for(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its agent was started again without a reign to go on with, and its kernel does not let go."""
+    """Its agent was started again without a term to go on with, and its kernel does not let go."""
     machine = world.machines["a"]
-    machine.reigns.forget()
+    machine.term_memory.forget()
     monkeypatch.setattr(machine, "drops", lambda: None)
     world.kill("a")
     world.run(0.02)

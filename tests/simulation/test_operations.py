@@ -85,7 +85,7 @@ def test_where_neither_reaches_one_nothing_moves(world: World) -> None:
     """The upstream router is down: the fault is not the gateway's."""
     unreached(world, "b", "a")
     world.run(20)
-    assert active(world) == ["a"] and len(world.reigns) == 1, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1, world.log
 
 
 def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) -> None:
@@ -108,7 +108,7 @@ def test_a_starved_passive_believes_none_of_its_own_silence(world: World, second
     world.run(seconds)
     world.thaw("b")
     world.run(3)
-    assert active(world) == ["a"] and len(world.reigns) == 1 and world.both == 0, world.log
+    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log
 
 
 @pytest.mark.parametrize("seconds", [0.4, 1.2, 1.9])

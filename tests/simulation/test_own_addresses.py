@@ -18,7 +18,7 @@ def test_guests_are_served_on_and_after_a_fail_over(world: World, which: str) ->
         assert [alarm.key for alarm in machine.pings.reachability.alarms] == ["own_address_lan0"]
     world.fail_over("a")
     world.run(15)
-    assert world.serving() == ["b"] and world.none_longest < 0.02 and len(world.reigns) == 2, world.log
+    assert world.serving() == ["b"] and world.none_longest < 0.02 and len(world.terms) == 2, world.log
 
 
 def test_the_role_moves_where_the_kernel_takes_no_route(world: World) -> None:

@@ -70,7 +70,7 @@ def test_random_faults(seed: int) -> None:
     world.run(12)
     assert len(active(world)) == 1, "\n".join(world.log[-30:])
     assert world.serving() == active(world), "\n".join(world.log[-30:])
-    assert len(set(world.reigns)) == len(world.reigns), "no term is used twice"
+    assert len(set(world.terms)) == len(world.terms), "no term is used twice"
     for machine in world.machines.values():
         assert machine.terms == sorted(machine.terms), "a gateway's terms only grow"
     assert world.both <= MAX_BOTH_S

@@ -298,10 +298,10 @@ def test_an_old_answer_does_not_stand_for_another_question() -> None:
     assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.02, world.log
 
 
-# Numbers of reigns that run out ---------------------------------------------------------------------------------
+# Terms that run out ---------------------------------------------------------------------------------------------
 
 
-def test_a_gateway_without_a_number_for_a_reign_stays_passive_and_says_so() -> None:
+def test_a_gateway_without_a_term_number_stays_passive_and_says_so() -> None:
     world = formed()
     world.core("b").terms.watch(Term(MAX_TERM, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))

@@ -150,7 +150,7 @@ def test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended(how: s
     assert world.released == [released] and not world.machines["a"].followers.on
 
 
-def test_an_answer_of_an_earlier_reign_is_none() -> None:
+def test_an_answer_of_an_earlier_term_is_none() -> None:
     world = formed()
     world.machines["b"].followers.hang = True
     world.power_off("a")

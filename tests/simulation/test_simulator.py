@@ -52,7 +52,7 @@ def test_nothing_breaks_with_an_arbiter(arbiter: str) -> None:
 
 def test_a_lossy_network_moves_nothing() -> None:
     outcome = run(lossy(1, MINUTES))
-    assert outcome.reigns == 1 and not outcome.violations
+    assert outcome.terms == 1 and not outcome.violations
 
 
 @pytest.mark.parametrize("path", CORPUS, ids=lambda path: path.stem)

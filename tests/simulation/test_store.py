@@ -1,4 +1,4 @@
-"""Terms on a disk that refuses them for a while, and reigns in memory."""
+"""Terms on a disk that refuses them for a while, and the active term in memory."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def test_terms_that_are_on_disk_only_after_the_settings_changed_count_too(world:
     assert machine.core.terms.on_disk(Term(55, "b" * 32)), world.log
 
 
-def test_an_agent_goes_on_with_its_last_reign_whatever_the_disk(world: World) -> None:
-    """Nothing of it waits for a full disk, where an earlier reign of the same boot would be found."""
+def test_an_agent_goes_on_with_its_last_term_whatever_the_disk(world: World) -> None:
+    """Nothing of it waits for a full disk, where an earlier term of the same boot would be found."""
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
@@ -58,7 +58,7 @@ def test_an_agent_goes_on_with_its_last_reign_whatever_the_disk(world: World) ->
 
 
 def test_an_agent_that_dies_at_once_after_its_claim_goes_on_with_that_one() -> None:
-    """It had released a reign a moment before, and no disk is as fast as that."""
+    """It had released a term a moment before, and no disk is as fast as that."""
     world = World(seed=1)
     world.form()
     machine = world.machines["a"]
@@ -78,7 +78,7 @@ def test_an_agent_that_dies_at_once_after_its_claim_goes_on_with_that_one() -> N
     assert active(world) == ["a"] and machine.core.term == last, world.log
 
 
-def test_a_reign_whose_lease_is_over_is_no_longer_gone_on_with_and_its_term_not_used_again(world: World) -> None:
+def test_a_term_whose_lease_is_over_is_no_longer_resumed_and_not_used_again(world: World) -> None:
     """Its disk has taken no term since, and the gateway that knew of it is gone, too."""
     machine = world.machines["b"]
     world.fail_over("a")
@@ -101,13 +101,13 @@ def test_a_reign_whose_lease_is_over_is_no_longer_gone_on_with_and_its_term_not_
     assert active(world) == ["b"] and machine.core.term.counter > last, world.log
 
 
-def test_a_reign_that_ended_with_its_lease_is_forgotten_when_the_agent_comes_back(world: World) -> None:
+def test_a_term_that_ended_with_its_lease_is_forgotten_when_the_agent_comes_back(world: World) -> None:
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
     world.kill("b")
     world.run(20)
-    assert active(world) == ["a"] and machine.reigns.recall("b" * 32, CLUSTER) is not None
+    assert active(world) == ["a"] and machine.term_memory.recall("b" * 32, CLUSTER) is not None
     machine.start_agent()
     world.run(5)
-    assert active(world) == ["a"] and machine.reigns.recall("b" * 32, CLUSTER) is None
+    assert active(world) == ["a"] and machine.term_memory.recall("b" * 32, CLUSTER) is None

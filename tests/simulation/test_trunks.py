@@ -13,13 +13,13 @@ from .test_lasting_faults import ACQUAINTED_S, DEAD_LAN_S
 from .world import World
 
 
-@pytest.mark.parametrize(("broken", "serves", "reigns"), [("a", "b", 2), ("b", "a", 1)])
-def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken: str, serves: str, reigns: int) -> None:
+@pytest.mark.parametrize(("broken", "serves", "terms"), [("a", "b", 2), ("b", "a", 1)])
+def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken: str, serves: str, terms: int) -> None:
     world.lan.trunk()
     world.run(ACQUAINTED_S)
     inject(world, Fault(0, "native_vlan_dead", broken, 30))
     world.run(40)
-    assert world.serving() == [serves] and len(world.reigns) == reigns, world.log
+    assert world.serving() == [serves] and len(world.terms) == terms, world.log
     assert world.none_longest <= DEAD_LAN_S and world.both == 0
 
 

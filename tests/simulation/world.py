@@ -80,7 +80,7 @@ class World:
         self.observers: list[Callable[[Machine, events.Effect], None]] = []
         self.watchers: list[Callable[[], None]] = []
         self.released: list[bool] = []  #: of each claim whether it knew that the other gateway had released
-        self.reigns: list[Term] = []
+        self.terms: list[Term] = []
         self.forget_figures()
         self.machines = {name: Machine(name, self) for name in MACS}
         a, b = self.machines.values()
@@ -155,7 +155,7 @@ class World:
     def boot(self, machine: Machine) -> None:
         """The kernel comes up."""
         machine.lease_until = machine.lost_at = float("-inf")
-        machine.reigns.lose()
+        machine.term_memory.lose()
         machine.powered, machine.paused = True, False
         machine.clocks.boot(machine.clocks.boot_s())
         machine.database.crash()

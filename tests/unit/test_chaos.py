@@ -35,7 +35,7 @@ from tests.chaos.record import (
 )
 from tests.chaos.schedule import Episode, episodes
 from tests.chaos.timeline import draw, draw_run
-from tests.chaos.verdict import judge, reigns
+from tests.chaos.verdict import highest_terms, judge
 
 VIRTUAL_IP = "10.0.0.100"
 
@@ -365,7 +365,7 @@ def test_a_term_that_falls_is_reported() -> None:
     record.add(lane(ROLE, "b"), "active", 113, 114, term=4)
     assert broken(record) == ["term"]
     assert [one.invariant for one in judge(good(), {"a": 4, "b": 6}).violations] == ["term"]
-    assert reigns(good()) == {"a": 4, "b": 5}
+    assert highest_terms(good()) == {"a": 4, "b": 5}
 
 
 def test_a_fault_that_could_not_be_done_does_not_count() -> None:

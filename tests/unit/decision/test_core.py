@@ -185,23 +185,23 @@ def test_health_gets_worse_at_once_and_better_after_a_while() -> None:
     assert not health.causes
 
 
-def test_the_brake_doubles_and_an_operator_releases_it() -> None:
-    brake = FailoverDamping()
-    assert brake.allows(NOW)
-    brake.moved(NOW, frozenset())
-    assert not brake.allows(NOW + MOVE_WAIT_S - 1) and brake.allows(NOW + MOVE_WAIT_S)
-    brake.moved(NOW + MOVE_WAIT_S, frozenset())
-    assert not brake.allows(NOW + 3 * MOVE_WAIT_S - 1) and brake.allows(NOW + 3 * MOVE_WAIT_S)
-    brake.release(frozenset())
-    assert brake.allows(NOW + MOVE_WAIT_S)
+def test_the_damping_doubles_and_an_operator_releases_it() -> None:
+    damping = FailoverDamping()
+    assert damping.allows(NOW)
+    damping.moved(NOW, frozenset())
+    assert not damping.allows(NOW + MOVE_WAIT_S - 1) and damping.allows(NOW + MOVE_WAIT_S)
+    damping.moved(NOW + MOVE_WAIT_S, frozenset())
+    assert not damping.allows(NOW + 3 * MOVE_WAIT_S - 1) and damping.allows(NOW + 3 * MOVE_WAIT_S)
+    damping.release(frozenset())
+    assert damping.allows(NOW + MOVE_WAIT_S)
 
 
 def test_after_a_move_for_a_database_a_dead_cable_does_not_wait() -> None:
-    brake, database, cable = FailoverDamping(), Cause(CauseKind.DATABASE), Cause(CauseKind.NO_CARRIER)
-    brake.moved(NOW, frozenset({database}))
-    assert not brake.allows(NOW, {database}) and brake.allows(NOW, {database, cable})
-    brake.moved(NOW, frozenset({cable}))
-    assert not brake.allows(NOW, {cable, Cause(CauseKind.UNSEEN)})
+    damping, database, cable = FailoverDamping(), Cause(CauseKind.DATABASE), Cause(CauseKind.NO_CARRIER)
+    damping.moved(NOW, frozenset({database}))
+    assert not damping.allows(NOW, {database}) and damping.allows(NOW, {database, cable})
+    damping.moved(NOW, frozenset({cable}))
+    assert not damping.allows(NOW, {cable, Cause(CauseKind.UNSEEN)})
 
 
 def test_a_database_moves_the_role_only_if_it_is_away_for_longer_than_a_restart() -> None:

@@ -159,7 +159,7 @@ def test_what_is_said_to_have_changed_is_copied_though_length_and_second_are_the
     assert (pair.here / "page").read_text() == "new"
 
 
-def test_directories_are_no_files_to_the_brake(pair: Pair) -> None:
+def test_directories_are_no_files_to_the_deletion_limit(pair: Pair) -> None:
     for name in range(10):
         (pair.there / f"file{name}").write_text("x")
         (pair.there / "empty" / str(name)).mkdir(parents=True)

@@ -56,7 +56,7 @@ def test_who_has_just_joined_was_never_in_step() -> None:
     assert standing(DataFreshness(), hears(core_of(), False), None, NOW, WALL) == DataFreshness(True, True, "")
 
 
-def test_who_gave_up_its_reign_had_everything_until_then() -> None:
+def test_who_gave_up_its_term_had_everything_until_then() -> None:
     core = core_of(Start(hold_s=3, claim=True))
     core.step_down("a test", core.phase)
     found = standing(DataFreshness(), hears(core, False), None, NOW, WALL)

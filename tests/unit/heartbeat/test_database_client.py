@@ -39,7 +39,7 @@ def hand() -> tuple[DatabaseClient, Link]:
     return DatabaseClient(cast(ReplicatorProcess, link)), link
 
 
-def test_an_answer_is_of_the_reign_that_asked() -> None:
+def test_an_answer_is_of_the_term_that_asked() -> None:
     database, link = hand()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
@@ -47,7 +47,7 @@ def test_an_answer_is_of_the_reign_that_asked() -> None:
     assert database.receive() == [events.DataPromoted(FIRST, True), events.SynchronousSet(False)]
 
 
-def test_an_answer_that_comes_in_a_later_reign_says_nothing_of_it() -> None:
+def test_an_answer_that_comes_in_a_later_term_says_nothing_of_it() -> None:
     database, link = hand()
     database.promote(FIRST, 2.0)
     database.demote()

@@ -192,16 +192,16 @@ def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.M
         return write
 
     writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
-    writer.keep("reign", job("the reign before"))
+    writer.keep("term", job("the term before"))
     assert tried.wait(5)
-    writer.keep("reign", job("the reign"))
+    writer.keep("term", job("the term"))
     full[0] = False
     assert written.wait(5)
     full[0] = True
     writer.keep("terms", job("terms"))
     full[0] = False
     writer.close()
-    assert order in (["the reign", "terms"], ["the reign before", "the reign", "terms"])
+    assert order in (["the term", "terms"], ["the term before", "the term", "terms"])
 
 
 def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -222,7 +222,7 @@ def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypa
             writer.do(event)
 
     writer.do(event)
-    writer.keep("reign", write)
+    writer.keep("term", write)
     assert written.wait(5)
     writer.close()
 

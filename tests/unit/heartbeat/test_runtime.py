@@ -68,7 +68,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         send=lambda *frame: True, hold=lambda: None, renew=lambda: None, keys=frozenset(), refused={},
         release=lambda: None,
         record=lambda *words: None, do=lambda job: None, keep=lambda *words: None, reserved=0,
-        addresses=[], encode=lambda *words: b"", remember=lambda reign: None, forget=lambda: None,
+        addresses=[], encode=lambda *words: b"", remember=lambda term: None, forget=lambda: None,
         settings=SimpleNamespace(cluster_id="cluster"),
     )  # fmt: skip
     lan = WatchedPort("lan0", 2, MAC, anything, frozenset({"10.0.0.100"}))

@@ -1,4 +1,4 @@
-"""The present reign in memory: what anybody may have put there instead is nothing."""
+"""The present term in memory: what anybody may have put there instead is nothing."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from flask_hsmx_cluster.linux.clock import machine_boot_id
 
 @pytest.fixture
 def memory(tmp_path: Path) -> TermMemory:
-    return TermMemory(tmp_path / "reign")
+    return TermMemory(tmp_path / "term")
 
 
 def of(term: int, asked: bool = False) -> ActiveTerm:
@@ -30,12 +30,12 @@ def recalled(memory: TermMemory) -> ActiveTerm | None:
     return memory.recall("node", "cluster")
 
 
-def test_one_reign_is_remembered_until_it_is_forgotten(memory: TermMemory) -> None:
+def test_one_term_is_remembered_until_it_is_forgotten(memory: TermMemory) -> None:
     assert recalled(memory) is None
     memory.remember(of(7))
     memory.remember(of(9, asked=True))
     assert recalled(TermMemory(memory.path)) == of(9, asked=True)
-    assert [one.name for one in memory.path.parent.iterdir()] == ["reign"], "nothing is left beside it"
+    assert [one.name for one in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
     memory.forget()
     memory.forget()
     assert recalled(memory) is None
@@ -62,7 +62,7 @@ def sound(**other: object) -> str:
     ["", "7", "[]", "{", "\0" * 300, "[" * 200, sound()[:-1], sound(term=0), sound(term=-1), sound(term=MAX_TERM + 1),
      sound(term=True), sound(term=7.0), sound(term="7"), sound(asked=1), sound(boot_id="")],
 )  # fmt: skip
-def test_what_makes_no_sense_is_no_reign(memory: TermMemory, written: str) -> None:
+def test_what_makes_no_sense_is_no_term(memory: TermMemory, written: str) -> None:
     memory.path.write_text(written)
     assert recalled(memory) is None
 

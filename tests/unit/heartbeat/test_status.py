@@ -74,7 +74,7 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
     assert data_at(runtime, NOW + 7, monkeypatch) == {
         "synchronous": False,
         "wants_synchronous": True,
-        "degraded_since_s": 7.0,  # a reign that began without the other gateway is degraded from its beginning
+        "degraded_since_s": 7.0,  # a term that began without the other gateway is degraded from its beginning
         "follower": {"streaming": True, "caught_up": True, "filled": True, "lag_bytes": 0, "kept_bytes": 16 << 20,
                      "wal_status": "reserved", "brake_ms": 0},
         "stale": None,

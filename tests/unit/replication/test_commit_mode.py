@@ -31,27 +31,27 @@ class Model:
     behind: float
     told_every: int = 1
     written: float = 1e9
-    brakes: list[int] = field(default_factory=list)
+    delays: list[int] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.brake = WriteThrottle()
+        self.throttle = WriteThrottle()
         self.applied = self.written - self.behind * BYTES
         self.told = self.applied
 
     @property
     def seconds(self) -> float:
-        return len(self.brakes) * LOOK_INTERVAL_S
+        return len(self.delays) * LOOK_INTERVAL_S
 
     def rate(self, ms: float) -> float:
         """Return how many transactions all clients together write in a second."""
         return self.clients / (self.each_s + ms / 1000)
 
     def step(self) -> int:
-        number = len(self.brakes)
+        number = len(self.delays)
         if number % self.told_every == 0:
             self.told = self.applied
-        ms = self.brake.look(number * LOOK_INTERVAL_S, int(self.written), int(self.told))
-        self.brakes.append(ms)
+        ms = self.throttle.look(number * LOOK_INTERVAL_S, int(self.written), int(self.told))
+        self.delays.append(ms)
         self.written += self.rate(ms) * LOOK_INTERVAL_S * BYTES
         self.applied = min(self.written, self.applied + self.applies * LOOK_INTERVAL_S * BYTES)
         return ms
@@ -61,7 +61,7 @@ class Model:
         while True:
             before = self.written
             self.step()
-            assert all(0 <= ms <= MAX_MS for ms in self.brakes)
+            assert all(0 <= ms <= MAX_MS for ms in self.delays)
             assert self.seconds < most_s, "it does not catch up"
             if self.applied >= before:
                 return
@@ -86,7 +86,7 @@ def test_whoever_keeps_up_with_half_of_what_slowed_clients_write_catches_up_in_t
 def test_without_it_the_same_gateway_falls_behind_for_ever() -> None:
     """What the model is for."""
     model = Model(clients=4, each_s=0.0015, applies=1600, behind=3000)
-    model.brake.look = lambda *_: 0  # type: ignore[method-assign]
+    model.throttle.look = lambda *_: 0  # type: ignore[method-assign]
     with pytest.raises(AssertionError, match="does not catch up"):
         model.until_caught_up(600)
     assert model.written - model.applied > 3000 * BYTES
@@ -97,25 +97,25 @@ def test_nobody_is_slowed_where_it_catches_up_anyway(clients: int, each_s: float
     model = Model(clients, each_s, 0, behind)
     model.applies = model.rate(0) + behind / (CATCH_UP_S - 1)
     model.until_caught_up(CATCH_UP_S + 1)
-    assert set(model.brakes) == {0}
+    assert set(model.delays) == {0}
 
 
-def test_the_brake_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() -> None:
+def test_the_throttle_is_gone_when_it_has_caught_up_is_waited_for_or_has_gone() -> None:
     for applied in (2500, 2000, None):
-        brake = WriteThrottle()
+        throttle = WriteThrottle()
         for look in range(20):
-            brake.look(look * LOOK_INTERVAL_S, 2000, 500)
-        assert brake.ms == MAX_MS
-        assert brake.look(4, 2500, applied) == 0
-        assert brake.look(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
+            throttle.look(look * LOOK_INTERVAL_S, 2000, 500)
+        assert throttle.ms == MAX_MS
+        assert throttle.look(4, 2500, applied) == 0
+        assert throttle.look(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
 
 
 def test_a_gateway_that_stands_still_is_waited_for_no_longer_until_it_goes_on() -> None:
-    brake, at = WriteThrottle(), 0.0
+    throttle, at = WriteThrottle(), 0.0
     while at < GIVE_UP_S:
-        brake.look(at, int(10_000 + at * 1000), 5000)
+        throttle.look(at, int(10_000 + at * 1000), 5000)
         at += LOOK_INTERVAL_S
-    assert brake.ms == MAX_MS
-    assert brake.look(at + LOOK_INTERVAL_S, 50_000, 5000) == 0
-    assert brake.look(at + 100, 99_000, 5000) == 0
-    assert brake.look(at + 101, 100_000, 96_000) > 0, "it goes on, and has reached a new low"
+    assert throttle.ms == MAX_MS
+    assert throttle.look(at + LOOK_INTERVAL_S, 50_000, 5000) == 0
+    assert throttle.look(at + 100, 99_000, 5000) == 0
+    assert throttle.look(at + 101, 100_000, 96_000) > 0, "it goes on, and has reached a new low"
