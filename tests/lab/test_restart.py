@@ -65,7 +65,7 @@ def test_the_active_agent_restarts_and_nobody_notices(lab: Lab, way: str) -> Non
 def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     """Restart the active gateway's agent, and look that nobody notices; False if it was back too late for that."""
     active = in_order(lab)
-    passive, before = lab.other(active), term(active)
+    passive, old_term = lab.other(active), term(active)
     with (
         AddressWatch(lab.a.namespace, lab.b.namespace) as watch,
         Pinger(lab.client, lab.virtual_ip) as pinger,
@@ -88,7 +88,7 @@ def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
         assert len(watch.held(active.namespace, lab.virtual_ip)) <= 1, "the address was never let go"
         assert not watch.held(passive.namespace, lab.virtual_ip)
         ping_ms = pinger.outage_ms(at)
-    assert term(active) == before and passive.role() == "passive", "the same term"
+    assert term(active) == old_term and passive.role() == "passive", "the same term"
     assert "peer_restarts" in kinds(passive)
     assert set(writers.acknowledged) <= vouchers(active)
     print(f"{way}: ping {ping_ms:.0f} ms, longest pause of writes {writers.longest_s * 1000:.0f} ms, "

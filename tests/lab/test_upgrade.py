@@ -72,10 +72,10 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
         install(lab.b, REPOSITORY)
         hand_over(lab, lab.b)
         change_settings_on_both(lab)
-        before = term(lab.b)
+        old_term = term(lab.b)
         restart_agent(lab.b)
         change_settings_on_both(lab)
-        assert (version_of(lab.a), term(lab.b)) == (version, before), "the new agent goes on with the old one's term"
+        assert (version_of(lab.a), term(lab.b)) == (version, old_term), "the new agent resumes the term"
         hand_over(lab, lab.a)
         restart_web(lab.b)
         follow_recipe(lab, lab.a, REPOSITORY)
