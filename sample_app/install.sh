@@ -13,7 +13,7 @@ fail() { say "$(basename "$0"): $*"; exit 1; }
 # "venv" stands for Python's own modules, which Debian ships in a package of its own; "postgres" is a program that
 # Debian keeps out of the path, "libfaketime" a library. The lab has servers of its own: Debian's shall not start one for the machine.
 install_packages() {
-    local need missing=()
+    local need unit missing=()
     for need; do
         case ${need%%:*} in
         venv) "$base_python" -c 'import ensurepip, venv' 2>/dev/null ;;
@@ -30,21 +30,13 @@ install_packages() {
         mkdir -p /etc/postgresql-common/createcluster.d
         echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/hsmx-lab.conf
     fi
-    # conntrackd lets guests' connections survive a fail-over. The lab starts its own; the package's is not to start.
-    if [[ " ${missing[*]} " == *" conntrackd "* && ! -e /etc/systemd/system/conntrackd.service ]]; then
-        mkdir -p /etc/systemd/system
-        ln -s /dev/null /etc/systemd/system/conntrackd.service
-    fi
-    # The arbiter's tests start an etcd of their own; the package's is not to start for the machine.
-    if [[ " ${missing[*]} " == *" etcd-server "* && ! -e /etc/systemd/system/etcd.service ]]; then
-        mkdir -p /etc/systemd/system
-        ln -s /dev/null /etc/systemd/system/etcd.service
-    fi
-    # Gateways have an sshd of their own in the lab; the package's is not to start for the machine.
-    if [[ " ${missing[*]} " == *" openssh-server "* && ! -e /etc/systemd/system/ssh.service ]]; then
-        mkdir -p /etc/systemd/system
-        ln -s /dev/null /etc/systemd/system/ssh.service
-    fi
+    for need in conntrackd:conntrackd etcd-server:etcd openssh-server:ssh kea-dhcp4-server:kea-dhcp4-server; do
+        unit=/etc/systemd/system/${need#*:}.service
+        if [[ " ${missing[*]} " == *" ${need%%:*} "* && ! -e $unit ]]; then
+            mkdir -p /etc/systemd/system
+            ln -s /dev/null "$unit" # masks it
+        fi
+    done
     { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"; } \
         >/dev/null || fail "apt-get could not install: ${missing[*]}"
 }

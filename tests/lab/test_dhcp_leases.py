@@ -1,0 +1,92 @@
+"""DHCP servers, configured as the manual says: after a power-off, no guest gets another guest's address."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from scapy.layers.dhcp import BOOTP, DHCP
+from scapy.layers.inet import IP, UDP
+from scapy.layers.l2 import Ether
+
+from sample_app.lab import Gateway, Lab, form
+from sample_app.lab.privileges import REPOSITORY
+
+from .hotel import wait_until
+
+MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2]
+#: With one address in the pool, a server that has lost the lease gives it away again.
+POOL = "10.5.1.1"
+DISCOVER, OFFER, REQUEST, ACK = 1, 2, 3, 5
+PROGRAMS = {"kea": "kea-dhcp4", "dnsmasq": "dnsmasq"}
+
+
+def block(language: str) -> str:
+    return re.findall(f"```{language}\n(.*?)```", MANUAL, re.DOTALL)[0]
+
+
+def declare(gateway: Gateway, server: str, config: Path) -> None:
+    """Declare the server and its leases, with the lab's paths."""
+    leases = str(gateway.files / "leases")
+    gateway.declare_files(leases=["*.pid"])
+    if server == "kea":
+        text = block("json").replace("/var/lib/kea", leases)
+        run = ["/usr/bin/env", f"KEA_PIDFILE_DIR={leases}", "KEA_LOCKFILE_DIR=none", "/usr/sbin/kea-dhcp4", "-c",
+               str(config)]  # fmt: skip
+    else:
+        text = block("text").replace("/srv/firmware/leases", leases)
+        run = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--pid-file=", f"--conf-file={config}"]
+    config.write_text(text.replace("10.5.200.254", POOL))
+    gateway.environment["HSMX_CLUSTER_SERVICES"] = json.dumps([{"name": "DHCP", "run": run}])
+
+
+def ask(lab: Lab, mac: str, kind: int, *options: tuple[str, str]) -> tuple[int, str] | None:
+    """Send a guest's message. Return the answer's type and address, or None after 4 s: dnsmasq pings for 3 s."""
+    hardware = bytes.fromhex(mac.replace(":", ""))
+    frame = (
+        Ether(src=mac, dst="ff:ff:ff:ff:ff:ff") / IP(src="0.0.0.0", dst="255.255.255.255") / UDP(sport=68, dport=67)
+        / BOOTP(chaddr=hardware, xid=kind, flags="B") / DHCP(options=[("message-type", kind), *options, "end"])
+    )  # fmt: skip
+    with lab.client.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire, suppress(TimeoutError):
+        with lab.client.entered():
+            wire.bind(("lan1", 0x0800))
+        wire.settimeout(4)
+        wire.send(bytes(frame))
+        for _ in range(100):
+            answer = Ether(wire.recv(2048))
+            if DHCP in answer and answer[BOOTP].xid == kind and answer[BOOTP].chaddr[:6] == hardware:
+                return dict(one for one in answer[DHCP].options if len(one) == 2)["message-type"], answer[BOOTP].yiaddr
+    return None
+
+
+def leases_of(gateway: Gateway) -> str:
+    with suppress(FileNotFoundError):  # rsync has renamed its temporary file
+        return "".join(path.read_text() for path in (gateway.files / "leases").glob("[!.]*") if path.is_file())
+    return ""
+
+
+@pytest.mark.parametrize("server", ["kea", pytest.param("dnsmasq", marks=pytest.mark.thorough)])
+def test_a_lease_outlives_its_gateway(server: str) -> None:
+    if not shutil.which(PROGRAMS[server]):
+        pytest.skip(f"not installed: {PROGRAMS[server]}")
+    guest, newcomer = "02:00:00:00:77:01", "02:00:00:00:77:02"
+    with Lab(sync="switch", backup="switch", lans=2) as lab:
+        for gateway in lab.gateways:
+            declare(gateway, server, lab.directory / f"dhcp-{gateway.name}.conf")
+        lab.start()
+        form(lab)
+        held = lab.a.call("settings")
+        networks = [{"address": "10.5.0.1/16", "port": "lan1", "name": "guests"}]
+        lab.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
+        wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
+        assert ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL)
+        wait_until(lambda: guest in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))
+        lab.faults.power_off(lab.a)
+        wait_until(lambda: lab.b.role() == "active")
+        wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.b.log("agent")[-2000:])
+        assert ask(lab, newcomer, DISCOVER) is None
