@@ -8,6 +8,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import model, parsing, rules
@@ -20,18 +21,24 @@ from .config import MAX_ALIASES
 SEPARATORS = "\t;,|"
 #: Lines that a row may span if a quoted cell has line breaks.
 ROW_LINES = 8
-#: Column names by kind of content, reduced to lower-case letters.
+#: Column names by kind of content, reduced to lower-case letters; in English, German, French and Dutch.
 _COLUMNS = {
-    "address": "(public|external|virtual|alias|from|start|first)?(ipv?)?(ips?|ipv|addr|add?ress(es?)?|alias(es)?|range)"
-               "(prefix|cidr|(net)?mask)?|(ip|range)?(from|first|start)",
-    "last": "(ip|range)?(to|last|end|stop|until)(ip)?(address)?",
-    "prefix": "(sub)?(netz?|network)?maske?(bits|length)?|prefix(len|length)?|cidr|bits|length",
-    "port": "(network)?(port|interface)(name)?|iface|dev|nic",
-    "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose",
+    "address": "(public|external|virtual|alias|from|start(ing)?|first)?(ipv?)?"
+               "(ips?|ipv|addr|add?res(s|ses?|sen?)?(ipv?)?|alias(es)?|range)(prefix|cidr|(net)?mask)?"
+               "|(ip|range)?(from|first|start|von|van|début)|firstusable",
+    "last": "(ip|range)?(to|last|end(ing|e)?|final|stop|until|bis|tot|fin)(usable)?(ip)?(address)?",
+    "prefix": "(sub)?(netz?|network)?mask(er?)?(bits|length)?|masque(desousréseau|réseau)?|prefix(len|length)?|cidr"
+              "|bits|len(gth)?",
+    "subnet": "subnetz?|sousréseau",
+    "port": "(network)?(port|interface)(name)?|iface|dev|nic|schnittstelle",
+    "note": "(note|comment|remark)s?|desc|description|(host)?name|label|purpose|bemerkung|beschreibung|kommentar|notiz"
+            "|remarque|commentaire|nom|opmerking|omschrijving|naam",
 }
 _COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
 #: A column with such a name may hold prefix lengths, in any position.
-_LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr", re.I)
+_LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr|^(net|size|sm)$", re.I)
+#: A column with such a name holds another machine's address, and never the end of a range.
+_LIKE_A_NEIGHBOUR = re.compile(r"gate|^gw|rout|passerelle|dns|broadcast|nat\b|target|intern|local|private", re.I)
 #: Longest list and longest line, characters; most lines.
 MAX_LIST, MAX_LINE, MAX_LINES = 256 * 1024, 2000, 10_000
 #: Longest file, bytes: no character takes more than four.
@@ -41,16 +48,18 @@ MAX_REPORTED = 10
 #: Comments, rules, empty rows, the fence of a code block, and Excel's separator hint.
 _IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
 #: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
-_REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (to|->))\W*$", re.IGNORECASE)
+_REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (?P<leads>to|->))\W*$", re.IGNORECASE)
 #: A note that begins like this may be a port that this gateway lacks.
-_LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|br|bond)[0-9][\w.]*", re.I)
+_LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|dmz|br|bond|sync|back)[0-9][\w.]*", re.I)
 #: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
 _LIKE_A_PIECE = re.compile(
-    r"(([-–—~+&.:]+|to|and|bis|thru|through|until) ?\.?([0-9]{1,3}|[0-9a-f]{1,2})"
+    r"(([-–—~+&.:>→]+|to|and|bis|thru|through|until|à|tot|t/m) ?\.?([0-9]{1,3}|[0-9a-f]{1,2}|[0-9][0-9a-f]{2,3}(?<!\d))"
+    r"|255\. ?255\S*"
     r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])", re.I)
 #: A number at the beginning of a note, or set apart at its end, may be a prefix length.
 _LIKE_A_LENGTH = re.compile(
-    r"^(?:subnet |[(\[])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])|\D(?:,| /) ([0-9]{1,3}) ?$", re.I)
+    r"^(?:(?:subnet|pr.fi[xj]e?|m.s[kq]\w*|len|length|bits)[ :=]+|[(\[∕⁄])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])"
+    r"|\D(?:,| /) ([0-9]{1,3}) ?(?:$|,)", re.I)
 
 
 @dataclass(frozen=True)
@@ -64,7 +73,7 @@ class Header:
     @property
     def unknown(self) -> list[str]:
         """The names of the columns that are left out."""
-        return [name for name, kind in zip(self.names, self.kinds, strict=True) if name and not kind]
+        return [name for name, kind in zip(self.names, self.kinds, strict=False) if name and not kind]
 
     def read(self, row: Sequence[str], ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
         """Return the address in a row, and its note.
@@ -74,8 +83,11 @@ class Header:
         if any(row[len(self.kinds):]):
             raise ValueError(_("The row has more cells than the header. If a note contains the separator, put the note "
                                "in quotes."))
+        # A subnet's column holds netmasks, or else networks, names or numbers.
+        kinds = [kind if kind != "subnet" else "prefix" if is_prefix(cell) else ""
+                 for kind, cell in zip(self.kinds, row, strict=False)]
         by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
-        for name, kind, cell in zip(self.names, self.kinds, row, strict=False):
+        for name, kind, cell in zip(self.names, kinds, row, strict=False):
             if not name and parsing.address_in(cell) and not is_prefix(cell):
                 raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
             if cell and cell != "-":
@@ -87,11 +99,14 @@ class Header:
         for cell in by_kind["port"]:
             written = replace(written, port=parsing.port_of(written, cell, ports))
         beside = self.kinds.index("address") + 1
-        for at, (name, kind, cell) in enumerate(zip(self.names, self.kinds, row, strict=False)):
+        for at, (name, kind, cell) in enumerate(zip(self.names, kinds, row, strict=False)):
             number = cell.removesuffix(".0")
             doubtful = not kind and written.prefix is None and (at == beside or _LIKE_A_PREFIX.search(name))
             if doubtful and number.isdecimal() and int(number) <= written.first.max_prefixlen:
                 raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
+            if not kind and not _LIKE_A_NEIGHBOUR.search(name) and _may_end_a_range(written, cell):
+                raise ValueError(_("%(cell)s may be the end of a range. Name its column last, or remove it.",
+                                   cell=cell))
         for cell in by_kind[""] + by_kind["note"]:
             if written.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
@@ -110,7 +125,7 @@ def find_header(line: str) -> Header | None:
     kinds = [_column_kind(name) for name in names]
     if len(names) == 1:  # blanks do not separate columns: the lines below are parsed by content
         words = [_column_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
-        return Header("", [], []) if kinds == ["address"] or (all(words) and "address" in words) else None
+        return Header("", [], words) if kinds == ["address"] or (all(words) and "address" in words) else None
     # Notes are short, so only the first of several note columns is used.
     note = kinds.index("note") if "note" in kinds else None
     kinds = ["" if kind == "note" and at != note else kind for at, kind in enumerate(kinds)]
@@ -133,6 +148,16 @@ def cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
 def is_prefix(cell: str) -> bool:
     """Return whether a cell is a netmask or a prefix length, whatever its column is called."""
     return bool(re.fullmatch(rf"/ ?[0-9]+|{parsing.NETMASK}", cell, re.I))
+
+
+def _may_end_a_range(written: parsing.ParsedAddress, text: str) -> bool:
+    """Return whether a text is an address a little above a single one."""
+    try:
+        other = ip_address(text)
+    except ValueError:
+        return False
+    alike = written.first == written.last and other.version == written.first.version
+    return alike and 0 < int(other) - int(written.first) < 256
 
 
 def _column_kind(name: str) -> str:
@@ -193,7 +218,9 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     """
     lines, port = _lines(text), parsing.port(port, ports)
     headers = _headers(lines)
-    found, header, titles_end = AliasList(), None, min(headers, default=0)
+    found, header, titles_end = AliasList(), None, min(headers, default=None)
+    if titles_end is None:
+        titles_end = _first_row(lines)
     wrong: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):
@@ -203,17 +230,17 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
             header = headers[at]
             found.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
             continue
-        if at < titles_end and _is_title(line):
-            title = parsing.tidy(line).strip(',;" ')[:40]
-            found.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
-            continue
         try:
+            if at < titles_end and _is_title(line):
+                title = _title(line, headers.get(titles_end), port, ports)
+                found.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
+                continue
             if header and header.separator:
                 row, taken = cells(lines[at : at + ROW_LINES], header.separator)
                 next_row = at + taken
                 written, note = header.read(row, ports)
             else:
-                written, note = _line(_in_order(line, ports), port, ports)
+                written, note = _line(_in_order(line, ports), "" if header and "port" in header.kinds else port, ports)
             count += int(written.last) - int(written.first) + 1
             if count > MAX_ALIASES:
                 raise ChecksFailed(
@@ -265,9 +292,28 @@ def _is_title(line: str) -> bool:
     return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
+def _first_row(lines: Sequence[str]) -> int:
+    """Return where the rows of a list without a header begin. A mistyped address or a host name is no title."""
+    rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
+    return next(rows, 0)
+
+
+def _title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
+    """Return a title, shortened.
+
+    :raises ValueError: it names an interface or a prefix length that the rows would not get.
+    """
+    title, kinds = parsing.tidy(line).strip(',;" '), header.kinds if header else []
+    names = {parsing.port(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
+    other_port = "port" not in kinds and any(name in ports for name in names - {port})
+    if other_port or ("prefix" not in kinds and re.search(r"(?<![\w:])/ ?[0-9]{1,3}\b", title)):
+        raise ValueError(_("A title sets no interface or prefix length. Write them in each row, and remove the title."))
+    return title[:40]
+
+
 def _is_ignored(line: str, header: Header | None) -> bool:
     line = parsing.tidy(line)
-    if header and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
+    if header and header.separator and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
         return False  # a room number such as "#12" in the first column is not a comment
     return bool(_IGNORED.fullmatch(line))
 
@@ -293,6 +339,9 @@ def _in_order(line: str, ports: Collection[str]) -> str:
             address += f" {cell}"
         elif not (port or written.port) and parsing.port(cell, ports) in ports:
             port = f"@{parsing.port(cell, ports)}"
+        elif port and parsing.port(cell, ports) in ports:
+            raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.",
+                               one=port[1:], other=cell))
         else:
             note.append(cell)
     return f"{address}{port} {', '.join(note)}".strip()
@@ -321,7 +370,7 @@ def _ambiguity(written: parsing.ParsedAddress, note: str, port: str, ports: Coll
     """Return why a note is ambiguous, or an empty string."""
     if found := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
         return _("Write %(what)s right after the address, and only once.", what=found[0][:40])
-    if (second := parsing.address_in(note)) and not _REFERS.search(note.partition(second)[0]):
+    if second := _second_address(written, note):
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
     if found := _LIKE_A_PIECE.match(note):
         return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=found[0][:40])
@@ -332,6 +381,16 @@ def _ambiguity(written: parsing.ParsedAddress, note: str, port: str, ports: Coll
     for name in (parsing.port(word, ports) for word in words[:2] + words[-1:] + re.findall(r"@ ([\w.-]+)", note)):
         if name != (written.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
             return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
+    return ""
+
+
+def _second_address(written: parsing.ParsedAddress, note: str) -> str:
+    """Return an address in a note that may be meant as an alias, or an empty string."""
+    while second := parsing.address_in(note):
+        before, _second, note = note.partition(second)
+        refers = _REFERS.search(before)
+        if not refers or (refers["leads"] and _may_end_a_range(written, second)):
+            return second
     return ""
 
 

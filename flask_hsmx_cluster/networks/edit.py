@@ -122,8 +122,8 @@ def route(destination: str, via: str, port: str = "", ports: Collection[str] = (
 
     :raises ValueError: with a message for the user.
     """
-    return {"destination": str(fields.network(destination)), "via": str(fields.reference(via)),
-            "port": parsing.port(port, ports) or None}
+    return {"destination": str(fields.network(destination)), "via": str(fields.reference(via.partition("@")[0])),
+            "port": parsing.port_of(parsing.single(via), port, ports) or None}
 
 
 def named(settings: Json, key: str, name: str) -> Entry:
@@ -208,7 +208,8 @@ def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[E
 
 
 def _after(words: str, text: str) -> str:
-    return f"{text} ".removeprefix(f"{parsing.tidy(words)} ").strip()
+    start = f"{parsing.tidy(words)} "
+    return text[len(start) :].strip() if f"{text} ".lower().startswith(start.lower()) else text
 
 
 def _missing(name: str, why: str = "") -> RequestRefused:

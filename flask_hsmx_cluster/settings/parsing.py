@@ -168,7 +168,7 @@ def _no_address(text: str) -> ValueError:
 def _last(first: Address, found: re.Match[str]) -> Address:
     if found.re is _LAST:
         last = _address(found[1])
-    elif first.version == 6 or (" " in found[0] and re.match(r" [^\W\d]", found.string[found.end():])):
+    elif first.version == 6 or (" " in found[0] and re.match(rf" (?!{NETMASK})\w", found.string[found.end():])):
         # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:

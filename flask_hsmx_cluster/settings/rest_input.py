@@ -37,13 +37,16 @@ _fields = cache(get_type_hints)
 
 
 def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
-    """Rewrite ``settings`` and ``ends`` of a request in place.
+    """Rewrite ``settings``, ``ends`` and the times of a request in place.
 
     :param ports: returns the names of this gateway's ports; it is asked only about a name with capitals.
     :raises ChecksFailed: names the field that is not understood.
     """
     known, where = cache(ports), ""
     try:
+        if isinstance(settings := body.get("settings"), dict) and isinstance(settings.get("aliases"), list):
+            where = "aliases"
+            settings["aliases"] = list(islice(_without_ranges(settings["aliases"]), MAX_ALIASES + 1))
         for path in (*_SHARED, "settings.links.*.ends.*", "ends.*"):
             for holder, key, place in _texts(body, f"{path}.address"):
                 where = place
@@ -63,10 +66,28 @@ def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> Non
                 holder[key] = parsing.stale_wait(holder[key])
             elif key in parsing.UNITS:
                 holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
+        for key in ("duration_s", "within_s", "confirm_within_s"):
+            if isinstance(body.get(key), str) and not body[key].strip().isdecimal():  # a bare number is JSON's
+                where = key
+                body[key] = parsing.parse_time(body[key], "s")
     except ValueError as error:
         where = where.removeprefix("settings.")[:120]
         raise ChecksFailed([Finding(
             "malformed", f"{where}: {error}", _("Correct it, and try again."), where)]) from None
+
+
+def _without_ranges(aliases: list[Any]) -> Iterator[Any]:
+    """Yield an entry for each address of a range, and all others as they are."""
+    for entry in aliases:
+        written = None
+        if isinstance(entry, dict) and isinstance(entry.get("address"), str):
+            with suppress(ValueError):  # it is reported later, with its place
+                written = parsing.parse_address(entry["address"])
+        if written is None or written.first == written.last:
+            yield entry
+        else:
+            port = f"@{written.port}" if written.port else ""
+            yield from ({**entry, "address": f"{host}{port}"} for host in fields.hosts(written))
 
 
 def _normalise_address(entry: dict[str, Any], *, needs_prefix: bool) -> None:

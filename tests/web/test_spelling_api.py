@@ -36,3 +36,16 @@ def test_settings(client: FlaskClient, formed: FakeAgent) -> None:
     wanted["aliases"][1]["port"] = "back0"
     (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
     assert finding["field"] == "aliases.1.address" and "Two interfaces" in finding["text"]
+
+
+def test_a_range_in_the_settings(client: FlaskClient, formed: FakeAgent) -> None:
+    wanted = {**cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
+    assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
+    assert held(formed)["aliases"] == ROWS
+    wanted["aliases"] = [{"address": "10.1.0.1-10.1.7.0", "port": "lan0"}] * 2000
+    assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
+
+
+def test_a_time_with_a_unit(client: FlaskClient, formed: FakeAgent) -> None:
+    assert post(client, "maintenance", on=True, duration_s="5min").status_code == 200
+    assert ("maintenance", {"on": True, "duration_s": 300}) in formed.calls

@@ -27,7 +27,10 @@ CLEAR = {
         "10.0.0.7/24 255.255.255.0", "IP addresses\n10.0.0.7/24", "```csv\n10.0.0.7/24\n```",
         "10.0.0.7 CIDR 24", "10.0.0.7 prefix length 24", "10.0.0.7 subnet 255.255.255.0",
         "Aliases in 10.0.0.0/24\nAlias IP;Note\n10.0.0.7/24;", "IP/Netmask\n10.0.0.7/24",
-        "IP Subnet mask\n10.0.0.7 255.255.255.0",
+        "IP Subnet mask\n10.0.0.7 255.255.255.0", "Hotel Astoria 2026\n\n10.0.0.7/24", "IP;Len\n10.0.0.7;24",
+        "Adresse IP;Masque\n10.0.0.7;255.255.255.0", "IP-adres;Masker\n10.0.0.7;24", "Aliases of lan0\n10.0.0.7/24",
+        "IP;Subnet;Note\n10.0.0.7;255.255.255.0;",
+        "IP;Mask;Gateway;Old\n10.0.0.7;24;10.0.0.254;10.9.0.8", "Stand 12/2026\nIP;Note\n10.0.0.7/24;",
     ],
     "10.0.0.7/24 back0 mail, old": [
         "10.0.0.7/24 @back0 mail, old", "10.0.0.7 @ BACK0 /24 mail, old", "10.0.0.7/24\t@back0 mail, old",
@@ -35,12 +38,16 @@ CLEAR = {
         '"10.0.0.7/24","back0","mail, old"', "alias    10.0.0.7/24   back0    mail, old",
         'sep=,\rAliases,,\r,,\rNOTE ,Interface,Prefix,IP Address\r"mail,\nold", back0,24.0,10.0.0.7,\r,,',
         "#;IPv4;Subnet mask;Port;Name;Comment\n1;10.0.0.7;255.255.255.0;back0;mail, old;checked",
+        "IP Address  Netmask  Interface  Note\n10.0.0.7  255.255.255.0  back0  mail, old",
+        "IP-Adresse;Schnittstelle;Bemerkung\n10.0.0.7/24;back0;mail, old",
         "| IP | port | note |\n| --- | --- | --- |\n| 10.0.0.7/24 | back0 | mail, old |",
     ],
     "10.0.0.7/24 lan0|10.0.0.8/24 lan0": [
         "10.0.0.7-8/24", "10.0.0.7/24 – 10.0.0.8/24", "10.0.0.7..8 255.255.255.0", "10.0.0.7 to 10.0.0.8 /24",
         "10.0.0.7 to 8 /24", "10.0.0.7-8 mask255.255.255.0",
         "IP from;IP to;Mask\n10.0.0.7;10.0.0.8;24", "Start;Stop;Mask\n10.0.0.7;10.0.0.8;24",
+        "Starting IP;Ending IP;Mask\n10.0.0.7;10.0.0.8;24", "IP von;IP bis;Maske\n10.0.0.7;10.0.0.8;24",
+        "10.0.0.7 - 8 255.255.255.0",
         "From;To;Mask\n10.0.0.7;10.0.0.8;24", "ip,mask\n10.0.0.7,24\n\ufeffmask;ip\n24;10.0.0.8",
     ],
     "2001:db8::f/64 lan0|2001:db8::10/64 lan0": ["2001:DB8::F-2001:0DB8::10/64", "[2001:db8::f]..[2001:db8::10] /64"],
@@ -51,23 +58,30 @@ CLEAR = {
     "10.0.0.7/32 lan0 Café": ["10.0.0.7 Cafe\u0301"],
 }
 UNCLEAR = {
-    "second address": ["10.0.0.7 10.0.0.8", "10.0.0.7;10.0.0.8", "10.0.0.7 web 2001:db8::8 mail"],
+    "second address": ["10.0.0.7 10.0.0.8", "10.0.0.7;10.0.0.8", "10.0.0.7 web 2001:db8::8 mail",
+                       "10.0.0.7 pool to 10.0.0.20", "10.0.0.7 for 10.1.0.5, 10.0.0.8 for 10.1.0.6"],
+    "end of a range": ["IP;Secondary IP\n10.0.0.7;10.0.0.9"],
     "prefix length": ["10.0.0.7 24", "10.0.0.7;24;x", "10.0.0.7/", "10.0.0.7/33", "2001:db8::7 255.255.0.0",
                       "ip;Präfix\n10.0.0.7;24", "ip;mask\n10.0.0.7;#N/A", "10.0.0.7/16 255.255.255.0",
                       "10.0.0.7;web;24", "10.0.0.7 web / 24", "10.0.0.7 subnet 24", "10.0.0.7 24bit", "10.0.0.7 [24]",
-                      "ip;note;subnet\n10.0.0.7;x;24", "Präfix;ip\n24.0;10.0.0.7"],
+                      "ip;note;subnet\n10.0.0.7;x;24", "Präfix;ip\n24.0;10.0.0.7", "IP;Note;Size\n10.0.0.7;x;24",
+                      "10.0.0.7;mail;24;x", "10.0.0.7 Präfix 24", "10.0.0.7 masque 24", "10.0.0.7 ∕24"],
     "without a name": ["ip;\n10.0.0.7;10.0.0.9"],
     "is not a netmask": ["10.0.0.7 0.0.0.255", "10.0.0.7 255.0.255.0", "10.0.0.7 255.255.255"],
     "right after the address": ["10.0.0.7 web /24", "10.0.0.7 web @back0", "10.0.0.7 ／24"],
-    "is the interface": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c"],
+    "is the interface": ["10.0.0.7 back0 web", "10.0.0.7 web (back0)", "10.0.0.7;eth7;web", "10.0.0.7 a b @ back0 c",
+                         "10.0.0.7/24;dmz0;mail"],
     "in a column named": ["ip;x\n10.0.0.7;255.0.0.0", "ip;x\n10.0.0.7;back0", "ip;subnet\n10.0.0.7;10.0.0.0/24"],
-    "range": ["10.0.0.9-7", "10.0.0.7 - 12 printers", "2001:db8::9-12", "10.0.0.7-", "2001:db8::1-2001:db9::1"],
+    "range": ["10.0.0.9-7", "10.0.0.7 - 12 printers", "2001:db8::9-12", "10.0.0.7-", "2001:db8::1-2001:db9::1",
+              "10.0.0.7 - 20 1st floor"],
     "may belong": ["10.0.0.7 bis 9", "10.0.0.7 … 9", "10.0.0.7 .8 .9", "10.0.0.7 10.0.8", "10.0.0.7 @lan0 - 9",
-                   "10.0.0.7 ffffff00", "2001:db8::7 - ff", "2001:db8:: 7/64", "10.0.0.7 255,255,255,0"],
+                   "10.0.0.7 ffffff00", "2001:db8::7 - ff", "2001:db8:: 7/64", "10.0.0.7 255,255,255,0",
+                   "10.0.0.7 255.255.255.O", "10.0.0.7 255. 255. 255. 0", "2001:db8::7 - 1ff", "10.0.0.7 t/m 9",
+                   "10.0.0.7 à 9", "10.0.0.7 -> 9"],
     "after the comma": ["10.0.0.107,108", "10.0.0.7/24, 8, 9"],
     "leading zeros": ["10.0.0.010"],
     "broadcast": ["10.0.0.250-255/24"],
-    "Two interfaces": ["ip;port\n10.0.0.7@lan0;back0"],
+    "Two interfaces": ["ip;port\n10.0.0.7@lan0;back0", "10.0.0.7/24;lan0;back0"],
     "more cells": ["ip,note\n10.0.0.7,mail, old"],
     "not closed": ['ip,note\n10.0.0.7,"mail'],
     "needs one address": ["ip;note\n10.0.0.7;Alias 2\n;Alias 3"],
@@ -95,6 +109,17 @@ def test_what_is_not_is_refused_by_line_and_cause(cause: str) -> None:
 def test_notes_stay_as_they_are() -> None:
     for note in ("- 3rd floor", "room 12", "101", "it@example.org", "02:00:00:00:00:07", '19" rack; 38 ℃', "open 24/7"):
         assert read(f"10.0.0.7 {note}") == f"10.0.0.7/32 lan0 {note}"
+
+
+@pytest.mark.parametrize("first", ["Interface back0", "Netmask: /24", "1O.0.0.6", "mail.example.org"])
+def test_a_first_line_that_matters_is_no_title(first: str) -> None:
+    with pytest.raises(ChecksFailed, match="Line 1"):
+        read(f"{first}\n10.0.0.7")
+
+
+def test_a_router_names_its_interface() -> None:
+    assert networks_edit.route("10.79.0.0/16", "10.0.0.254@LAN0", ports=PORTS) == {
+        "destination": "10.79.0.0/16", "via": "10.0.0.254", "port": "lan0"}
 
 
 def test_a_stray_quotation_mark_swallows_no_row() -> None:
@@ -131,6 +156,7 @@ def test_only_what_is_named_is_removed() -> None:
     held = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
     assert networks_edit.removed(held, ["10.0.0.7/32"]) == {**held, "routes": []}
     assert networks_edit.removed(held, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {**held, "aliases": [eight]}
+    assert networks_edit.removed(held, ["10.0.0.7", "LAN0"]) == {**held, "aliases": [eight]}
     for names in (["10.0.0.7", "10.0.0.8"], ["10.0.0.7-8"]):
         assert networks_edit.removed(held, names) == {**held, "aliases": []}
     for name in ("10.0.0.8/24", "10.0.0.8@back0", "network 10.0.0.8", "10.0.0.7-9", "", "10.0.0.7-8 " * 1161):
