@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from functools import partial
 from ipaddress import ip_interface
 from typing import Any
 
@@ -72,6 +73,20 @@ def _wrap_error_handling(app: Flask, **_extra: Any) -> None:
     """Wrap the app's error handling at request time, because an ``Api`` created after ``init_app`` wraps it, too."""
     if not isinstance(app.handle_user_exception, _FallbackHandler):
         app.handle_user_exception = _FallbackHandler(app.handle_user_exception)  # type: ignore[method-assign, assignment]
+        app.handle_exception = partial(_handle_late, app.handle_exception)  # type: ignore[method-assign]
+
+
+def _handle_late(handle: ErrorHandler, error: Exception) -> Any:
+    """Replace the 500 response to a write that was refused after the view, as Flask-Security's commits are."""
+    refusal = _refusal_behind(error)
+    if refusal is None or (answer := refused_write(refusal)) is None:
+        return handle(error)
+    return current_app.finalize_request(answer, from_error_handler=True)
+
+
+def _refusal_behind(error: BaseException) -> BaseException | None:
+    """Return the write fence's error, also if the host has raised another one from it."""
+    return next((found for found in (error, error.__cause__) if found is not None and is_refusal(found)), None)
 
 
 class _FallbackHandler:
@@ -85,10 +100,11 @@ class _FallbackHandler:
 
     def __call__(self, error: Exception) -> Any:
         answer = self._handle(error)
-        if not is_refusal(error) or (_host_expects(error) and not _is_resource()):
+        refusal = _refusal_behind(error)
+        if refusal is None or (_host_expects(error) and not _is_resource()):
             return answer
         response = current_app.make_response(answer)
-        return refused_write(error) if response.status_code == 500 else response
+        return refused_write(refusal) if response.status_code == 500 else response
 
 
 def _host_expects(error: Exception) -> bool:

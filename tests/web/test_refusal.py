@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from flask import Flask
+from flask import Flask, after_this_request
 from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
@@ -69,6 +69,23 @@ def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
     assert answer.status_code == 409
     assert answer.json["error"]["code"] == "not_active" and answer.json["error"]["remedy"]
     assert answer.json["error"]["active"] == ["http://10.0.0.100/", "http://[2001:db8::5]/"]
+
+
+@pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
+def test_a_refusal_that_no_error_handler_sees(app: Flask, agent: FakeAgent, where: str) -> None:
+    def view() -> str:
+        if where == "wrapped":
+            raise RuntimeError("no voucher") from refused()
+        if where == "after_this_request":  # as Flask-Security commits
+            after_this_request(lambda _response: raise_(refused()))
+        return "sold"
+
+    stands_by(agent)
+    if where == "after_request":
+        app.after_request(lambda _response: raise_(refused()))
+    app.add_url_rule("/voucher", view_func=view)
+    answer = app.test_client().get("/voucher")
+    assert answer.status_code == 409 and "This gateway is passive" in answer.text
 
 
 def test_the_host_hears_of_a_refused_write(app: Flask, agent: FakeAgent) -> None:
