@@ -76,9 +76,11 @@ def zone_name() -> str:
     return str(_zone() or datetime.now().astimezone().tzname())
 
 
-#: What templates can call.
-TEMPLATE_NAMES: dict[str, Any] = {"_": gettext} | {
-    function.__name__: function for function in (ngettext, language, number, local_time, format_time, moment, zone_name)
+#: What templates can call. The host's layout sees these names too, and may have its own ``moment`` or ``language``.
+TEMPLATE_NAMES: dict[str, Any] = {
+    "_": gettext,
+    "ngettext": ngettext,
+    "hsmx": {call.__name__: call for call in (language, number, local_time, format_time, moment, zone_name)},
 }
 
 

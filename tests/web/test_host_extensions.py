@@ -78,6 +78,14 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
 
 
+def test_the_hosts_layout_keeps_its_own_names(make_app: Any, formed: FakeAgent) -> None:
+    app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="own.html")
+    app.context_processor(lambda: {"moment": {"include_moment": lambda: "moment.js"}, "language": "sv", "number": 7})
+    app.jinja_loader = DictLoader({"own.html": """{{ moment.include_moment() }} {{ language }} {{ number }}
+        {% block head %}{% endblock %}{% block content %}{% endblock %}"""})
+    assert app.test_client().get(f"{PREFIX}/").text.startswith("moment.js sv 7")
+
+
 def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
