@@ -181,7 +181,7 @@ def unseen(site: Site) -> Step:
     return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
-def unseen_alive(site: Site) -> Step:
+def unseen_alive() -> Step:
     seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
     return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
 
@@ -257,7 +257,7 @@ def _dead_lan(site: Site) -> Bound:
 
 def _deaf_lan(site: Site) -> Bound:
     reported = heartbeats(site, 2, "report and reaction")
-    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(site), reported, *_handed_over(site)))
+    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(), reported, *_handed_over(site)))
 
 
 def _in_order(fault: Fault) -> Callable[[Site], Bound]:
