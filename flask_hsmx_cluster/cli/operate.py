@@ -21,8 +21,7 @@ from ..settings import model as settings
 from ..settings.values import Json
 from ..text import promise as text_promise
 from ..text import status as words
-from ..translate import format_time
-from ..verbs import EVENT_LIMIT, MAINTENANCE_TIME
+from ..verbs import MAINTENANCE_TIME
 from .base import Time, Typed, call, checked, command, ends, int_range, login_name, print_finding, print_json, say
 
 # ---- forming ----
@@ -202,22 +201,6 @@ def _print_cluster(found: Json) -> None:
         say(f"  {path['name']}: {words.path_state(path['state'])} ({details})")
     if (arbiter := arbiter_words.describe(found)) is not None:
         say(f"{arbiter.sign} {arbiter.name}: {arbiter.text}")
-
-
-@command
-@click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
-@click.option("--before", type=int, help="Only events older than this id.")
-def events(limit: int, before: int | None, as_json: bool) -> None:
-    """List events, newest first."""
-    found = call("events", limit=limit, before=before)
-    if as_json:
-        return print_json(found)
-    for event in found["events"]:
-        sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
-        by = f" (by {event['user']})" if event.get("user") else ""
-        say(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
-        for line in event["evidence"]:
-            say(f"{'':4}- {line}")
 
 
 @command

@@ -1,24 +1,65 @@
-"""``flask cluster history``, ``incident``, ``graphs`` and ``support``."""
+"""``flask cluster events``, ``watch``, ``history``, ``incident``, ``graphs`` and ``support``."""
 
 from __future__ import annotations
 
 import json
 import re
+import time
 from pathlib import Path
 
 import click
 
-from ..cli.base import call, command, int_range, print_json, say
-from ..errors import RequestRefused, cause_of
+from ..cli.base import Command, call, cluster, command, int_range, print_json, say
+from ..errors import AgentUnavailable, RequestRefused, cause_of
+from ..extension import state
 from ..linux import file_io
 from ..settings.values import Json
+from ..signals import event_recorded
 from ..translate import format_time
-from ..verbs import VERBS
+from ..verbs import EVENT_LIMIT, VERBS
 from . import support_file, text
 from .config import INCIDENT_ID, SPANS
 
+#: Polling interval for events, s.
+WATCH_INTERVAL_S = 2.0
 _span = click.option("--span", type=click.Choice(list(SPANS)), default="day", show_default=True,
                      help="24 hours, 7 days or 30 days.")  # fmt: skip
+
+
+@command
+@click.option("--limit", type=int_range(EVENT_LIMIT), default=20, show_default=True)
+@click.option("--before", type=int, help="Only events older than this id.")
+def events(limit: int, before: int | None, as_json: bool) -> None:
+    """List events, newest first."""
+    found = call("events", limit=limit, before=before)
+    if as_json:
+        return print_json(found)
+    for event in found["events"]:
+        sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
+        by = f" (by {event['user']})" if event.get("user") else ""
+        say(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
+        for line in event["evidence"]:
+            say(f"{'':4}- {line}")
+
+
+@cluster.command("watch", cls=Command, short_help="Print events as they happen.")
+@click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
+@click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
+def watch(after: int | None, once: bool) -> None:
+    """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
+    def show(_sender: object, **event: object) -> None:
+        say(f"{event['at']} {text.event_kind(str(event['kind']))}: {event['text']}")
+
+    with event_recorded.connected_to(show):
+        while True:
+            try:
+                after = state().send_events(after)
+            except AgentUnavailable:
+                if once:
+                    raise
+            if once:
+                return say(str(after))
+            time.sleep(WATCH_INTERVAL_S)
 
 
 @command

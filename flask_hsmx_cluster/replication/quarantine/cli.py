@@ -9,12 +9,9 @@ from typing import Any
 
 import click
 
-from ...cli.base import Command, Function, call, cluster, command, print_json, say
-from ...errors import AgentUnavailable, DataConflict, RequestRefused
-from ...extension import state as extension
-from ...history.text import event_kind
+from ...cli.base import Function, call, command, print_json, say
+from ...errors import DataConflict, RequestRefused
 from ...settings.values import Json
-from ...signals import event_recorded
 from ...translate import format_time
 from ..cli import database
 from . import text as quarantine_words
@@ -22,8 +19,6 @@ from .filter import Filter
 
 #: Polling interval for a comparison, s.
 VERIFY_LOOK_INTERVAL_S = 0.5
-#: Polling interval for events, s.
-WATCH_INTERVAL_S = 2.0
 #: Polling interval for a bulk job, s.
 LOOK_INTERVAL_S = 0.5
 
@@ -124,26 +119,6 @@ def print_lines(lines: list[quarantine_words.RowWords], left: str, right: str, *
     for line in lines:
         sign = "≠" if line.differs else " "
         say(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
-
-
-@cluster.command("watch", cls=Command, short_help="Print events as they happen.")
-@click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
-@click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
-def watch(after: int | None, once: bool) -> None:
-    """Print events as they happen, and send the host's signals for them. Runs until it is stopped."""
-    def show(_sender: object, **event: object) -> None:
-        say(f"{event['at']} {event_kind(str(event['kind']))}: {event['text']}")
-
-    with event_recorded.connected_to(show):
-        while True:
-            try:
-                after = extension().send_events(after)
-            except AgentUnavailable:
-                if once:
-                    raise
-            if once:
-                return say(str(after))
-            time.sleep(WATCH_INTERVAL_S)
 
 
 def _many(function: Function) -> Function:
