@@ -26,7 +26,7 @@ from ..files.manager import SET_UP
 from ..heartbeat.loop import HeartbeatLoop
 from ..heartbeat.startup import TermMemory
 from ..heartbeat.watchdog import Watchdog, ending
-from ..heartbeat.worker_clients import ArbiterClient, ArbiterProcess, ServicesProcess
+from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
 from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
@@ -42,7 +42,7 @@ from .scheduler import Jobs, Periodic
 from .store.background_writer import StoreWriter
 from .store.sqlite import StoreDamaged, StoreError
 from .store.store import NodeStore
-from .workers import FilesProcess, ReplicatorProcess
+from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesProcess
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
 DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0

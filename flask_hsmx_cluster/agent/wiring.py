@@ -14,7 +14,7 @@ from ..files.manager import FilesManager
 from ..firewall.manager import FirewallManager
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import Membership
-from ..heartbeat.worker_clients import ServicesClient, ServicesProcess
+from ..heartbeat.worker_clients import ServicesClient
 from ..history.manager import HistoryManager
 from ..history.support import Support
 from ..interfaces.manager import InterfaceManager
@@ -46,7 +46,7 @@ from .event_log import AlarmLog
 from .manager import DORMANT_S, Manager
 from .scheduler import Periodic
 from .store.store import NodeStore
-from .workers import FilesProcess, ReplicatorProcess
+from .workers import FilesProcess, ReplicatorProcess, ServicesProcess
 
 #: Periods of the jobs, s.
 FINISH_INTERVAL_S = 10.0

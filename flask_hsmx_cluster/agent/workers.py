@@ -14,17 +14,12 @@ import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Any, BinaryIO, ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from .. import worker as worker_module
 from ..control import result_from_dict
-from ..errors import ClusterError, RequestRefused, cause_of
-from ..linux import file_io
+from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
-from ..notify.config import Target
-from ..notify.message import Message
-from ..renewal.certificate import Certificate
 from ..sentence import Sentence, restored
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
@@ -33,18 +28,8 @@ RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u 
 T = TypeVar("T")
 #: Default timeout of a request on the patient socket, s.
 ASK_TIMEOUT_S = 20.0
-#: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
-SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
-#: The sender's own timeout is this much shorter, s.
-EARLIER_S = 10.0
-#: Limit on the sender's output, bytes.
-MAX_OUTPUT = 65536
 #: Processes that talk to the outside run without the agent's capabilities.
 BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
-#: The certificate probe is killed after this time, s. Its own timeout is shorter.
-PROBE_TIMEOUT_S = 8.0
-#: Timeout of a connection to a local port, s.
-CONNECT_S = 1.0
 
 
 class WorkerDown(ClusterError):
@@ -156,7 +141,7 @@ class WorkerProcess:
             return None
         *lines, self._lines = (self._lines + data).split(b"\n")
         try:
-            return [_message(line) for line in lines]
+            return [parse_message(line) for line in lines]
         except ValueError:
             self.distrust()
             return None
@@ -219,7 +204,7 @@ class WorkerProcess:
                     raise OSError("closed")
                 self._answers += data
             line, _, self._answers = self._answers.partition(b"\n")
-            found = _message(line)
+            found = parse_message(line)
             if found.get("id") == number:
                 return found
 
@@ -236,7 +221,11 @@ def understood(child: WorkerProcess | None, read: Callable[[dict[str, Any]], Ite
         return None
 
 
-def _message(line: bytes) -> dict[str, Any]:
+def parse_message(line: bytes) -> dict[str, Any]:
+    """Return a line of JSON from a worker, with its sentences.
+
+    :raises ValueError: it is malformed.
+    """
     try:
         found = json.loads(line)
     except RecursionError:
@@ -279,93 +268,17 @@ class FilesProcess(WorkerProcess):
     Down = FilesDown
 
 
-class SenderProcess:
-    """A short-lived process that sends one message. It keeps TLS, DNS and slow servers out of the agent.
+class ServicesProcess(WorkerProcess):
+    """The worker that runs services and hooks."""
 
-    :raises OSError: the process cannot be started.
-    """
-
-    def __init__(self, target: Target, message: Message) -> None:
-        self.message = message
-        self.flaw = ""  #: after delivery: why some recipients may not get it, and the remedy
-        self.later: tuple[str, ...] = ()  #: recipients that the server has deferred
-        self._most_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
-        asked = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._most_s - EARLIER_S}
-        self._began_at = boot_time_s()
-        self._output = _in_memory()
-        try:
-            with _in_memory() as request:  # a full pipe would block
-                request.write(json.dumps(asked).encode())
-                request.seek(0)
-                self._process = subprocess.Popen(
-                    [*BARE, *worker_module.command("flask_hsmx_cluster.notify")], stdin=request, stdout=self._output,
-                    start_new_session=True,
-                )  # fmt: skip
-        except BaseException:
-            self._output.close()
-            raise
-
-    def result(self) -> tuple[bool, str] | None:
-        """Return whether the message has arrived and what the server said; None: it is still on its way."""
-        if self._process.poll() is None:
-            if boot_time_s() - self._began_at < self._most_s:
-                return None
-            self.end()
-        if self._output.closed:
-            return False, Sentence("Sending timed out.")
-        with self._output:
-            self._output.seek(0)
-            return self._read(self._output.read(MAX_OUTPUT))
-
-    def wait(self) -> tuple[bool, str]:
-        """Wait for the result, and return it."""
-        with suppress(subprocess.TimeoutExpired):
-            self._process.wait(self._most_s)
-        result = self.result()
-        return (False, Sentence("Sending timed out.")) if result is None else result
-
-    def end(self) -> None:
-        """End the process, if it has not ended."""
-        self._process.kill()
-        self._process.wait()
-        self._output.close()
-
-    def _read(self, output: bytes) -> tuple[bool, str]:
-        try:
-            found = _message(output)
-            result = found["ok"] is True, str(found["answer"])[:1000]
-            self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
-        except (ValueError, KeyError, TypeError):
-            return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
-        return result
+    MODULE = "flask_hsmx_cluster.services"
+    NAME = WHAT = Sentence("The process for services and hooks")
+    LOOK = RESTARTS
 
 
-def _in_memory() -> BinaryIO:
-    """Return an in-memory file: the request contains a password."""
-    return os.fdopen(file_io.memory_file("hsmx-cluster-notify"), "w+b")
+class ArbiterProcess(WorkerProcess):
+    """The worker that talks to the arbiter."""
 
-
-def look(where: str) -> Certificate:
-    """Fetch a server's certificate in a short-lived process, because the agent loads no TLS.
-
-    :param where: address and port.
-    :raises RequestRefused: no certificate was received; the message is a clause.
-    """
-    host, _, port = where.rpartition(":")
-    host = host.strip("[]")
-    try:  # start no process for a closed port
-        socket.create_connection((host, int(port)), CONNECT_S).close()
-    except OSError as error:
-        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)", why=cause_of(error),
-                                      where=where)) from None
-    try:
-        done = subprocess.run(
-            [*BARE, *worker_module.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
-            input=json.dumps({"host": host, "port": int(port)}).encode(), check=False, start_new_session=True,
-        )  # fmt: skip
-        found = _message(done.stdout)
-        if "problem" in found:
-            raise RequestRefused(str(found["problem"])[:120])
-        return Certificate.from_dict(found["certificate"])
-    except (OSError, ValueError, KeyError, TypeError, subprocess.SubprocessError):
-        raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None
+    MODULE = "flask_hsmx_cluster.arbiter"
+    NAME = WHAT = Sentence("The arbiter client")
+    LOOK = RESTARTS

@@ -8,9 +8,10 @@ from typing import Any
 
 from ..agent.manager import START_TIMEOUT_S, WorkerManager
 from ..agent.scheduler import Periodic
+from ..agent.workers import ArbiterProcess
 from ..alarms import Alarm
 from ..errors import Finding
-from ..heartbeat.worker_clients import ArbiterClient, ArbiterProcess
+from ..heartbeat.worker_clients import ArbiterClient
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from .config import ArbiterConfig

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ..agent.store.background_writer import StoreWriter
-from ..agent.workers import ReplicatorProcess
+from ..agent.workers import ReplicatorProcess, ServicesProcess
 from ..alarms import AlarmRegistry
 from ..decision import events
 from ..decision.core import Core
@@ -43,7 +43,7 @@ from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
 from .watchdog import Watchdog
-from .worker_clients import ArbiterClient, DatabaseClient, ServicesClient, ServicesProcess
+from .worker_clients import ArbiterClient, DatabaseClient, ServicesClient
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Collection
 from typing import Any
 
-from ..agent.workers import RESTARTS, ReplicatorProcess, WorkerProcess, understood
+from ..agent.workers import ArbiterProcess, ReplicatorProcess, ServicesProcess, understood
 from ..decision import events
 from ..decision.events import Severity
 from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
@@ -138,14 +138,6 @@ def _synchronous(result: dict[str, Any]) -> list[events.Event]:
     return [events.SynchronousSet(bool(result["synchronous"]))] if "synchronous" in result else []
 
 
-class ServicesProcess(WorkerProcess):
-    """The worker process that runs services and hooks."""
-
-    MODULE = "flask_hsmx_cluster.services"
-    NAME = WHAT = Sentence("The process for services and hooks")
-    LOOK = RESTARTS
-
-
 class ServicesClient:
     """A non-blocking client of its worker.
 
@@ -202,14 +194,6 @@ class ServicesClient:
         elif message["turn"] == self._turn and message["stage"] in (BEFORE_ACTIVE, BEFORE_PASSIVE):
             return [events.ServicesReady(self._term, message["stage"] == BEFORE_PASSIVE)]
         return []
-
-
-class ArbiterProcess(WorkerProcess):
-    """Starts the process that talks to the arbiter."""
-
-    MODULE = "flask_hsmx_cluster.arbiter"
-    NAME = WHAT = Sentence("The arbiter client")
-    LOOK = RESTARTS
 
 
 class ArbiterClient:

@@ -16,7 +16,6 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
-from ..agent.workers import SenderProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s
@@ -27,6 +26,7 @@ from . import policy
 from .config import Target
 from .message import Message, Notice, clean
 from .policy import Limits, TargetState
+from .sender import SenderProcess
 from .state import StateFile
 
 #: Key prefixes of alarms that both gateways raise for one cause. They are notified once.

@@ -6,18 +6,22 @@ either may be down for a while.
 
 from __future__ import annotations
 
+import json
+import socket
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+from .. import worker
 from ..agent.cluster import Cluster
 from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
-from ..agent.workers import look
+from ..agent.workers import BARE, parse_message
 from ..alarms import Alarm
-from ..errors import ClusterError, Finding, RequestRefused
+from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..linux.clock import boot_time_s, machine_boot_id
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import MIN_PROTOCOL
@@ -38,6 +42,10 @@ _OF_TABLES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "tab
 _REMEDY = Sentence("Renew it on the passive gateway first. The page Certificates and upgrades guides you through the "
                    "steps.")
 JOB = "certificates"
+#: The certificate probe is killed after this time, s. Its own timeout is shorter.
+PROBE_TIMEOUT_S = 8.0
+#: Timeout of a connection to a local port, s.
+CONNECT_S = 1.0
 #: The job's period: while a renewal is under way, while something is not seen, and else, s.
 UNDER_WAY_INTERVAL_S, UNSEEN_INTERVAL_S, INTERVAL_S = 5.0, 15.0, 3600.0
 #: While a renewal is under way, the own port is looked at this often, s.
@@ -46,6 +54,32 @@ LOOK_INTERVAL_S = 15.0
 ASK_TIMEOUT_S, ASK_LOOK_TIMEOUT_S = 3.0, 10.0
 #: A web server that is started again shows its certificate before that, s.
 UNSEEN_ALARM_S = 120.0
+
+
+def fetch_certificate(where: str) -> Certificate:
+    """Fetch a server's certificate in a short-lived process, because the agent loads no TLS.
+
+    :param where: address and port.
+    :raises RequestRefused: no certificate was received; the message is a clause.
+    """
+    host, _, port = where.rpartition(":")
+    host = host.strip("[]")
+    try:  # start no process for a closed port
+        socket.create_connection((host, int(port)), CONNECT_S).close()
+    except OSError as error:
+        raise RequestRefused(Sentence("nothing answers on %(where)s (%(why)s)", why=cause_of(error),
+                                      where=where)) from None
+    try:
+        done = subprocess.run(
+            [*BARE, *worker.command("flask_hsmx_cluster.renewal")], capture_output=True, timeout=PROBE_TIMEOUT_S,
+            input=json.dumps({"host": host, "port": int(port)}).encode(), check=False, start_new_session=True,
+        )  # fmt: skip
+        found = parse_message(done.stdout)
+        if "problem" in found:
+            raise RequestRefused(str(found["problem"])[:120])
+        return Certificate.from_dict(found["certificate"])
+    except (OSError, ValueError, KeyError, TypeError, subprocess.SubprocessError):
+        raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None
 
 
 def of_data(alarms: Iterable[Alarm]) -> Iterator[Finding]:
@@ -162,7 +196,7 @@ class RenewalManager(Manager):
 
     def __init__(
         self, cluster: Cluster, rpc: PeerRPC, data_alarms: Callable[[], Iterable[Alarm]],
-        soon: Callable[[str], None], see: Callable[[str], Certificate] = look,
+        soon: Callable[[str], None], see: Callable[[str], Certificate] = fetch_certificate,
     ) -> None:  # fmt: skip
         self._cluster, self._rpc, self._data_alarms, self._soon, self._see = (
             cluster, rpc, data_alarms, soon, see

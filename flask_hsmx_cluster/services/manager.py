@@ -10,10 +10,11 @@ from typing import Any
 from ..agent.cluster import Cluster
 from ..agent.manager import START_TIMEOUT_S, WorkerManager, problem_status
 from ..agent.scheduler import Periodic
+from ..agent.workers import ServicesProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient, ServicesProcess
+from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence

@@ -6,7 +6,7 @@ import pytest
 
 from flask_hsmx_cluster import control, models, verbs
 from flask_hsmx_cluster.agent import api as agent_api
-from flask_hsmx_cluster.agent import control_server, workers
+from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.store import background_writer
 from flask_hsmx_cluster.agent.store import store as store_store
 from flask_hsmx_cluster.arbiter import etcd
@@ -21,7 +21,7 @@ from flask_hsmx_cluster.networks import alias_import
 from flask_hsmx_cluster.networks import config as networks_config
 from flask_hsmx_cluster.notify import __main__ as sending
 from flask_hsmx_cluster.notify import config as notify_config
-from flask_hsmx_cluster.notify import delivery, message, policy, webhook
+from flask_hsmx_cluster.notify import delivery, message, policy, sender, webhook
 from flask_hsmx_cluster.notify import manager as notify_manager
 from flask_hsmx_cluster.peer import pairing, rpc
 from flask_hsmx_cluster.pppoe import config as pppoe_config
@@ -53,7 +53,7 @@ KI, MI = 1024, 1024 * 1024
         ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MOST_ENDPOINTS} members"),
         ("Notification answers",
          f"{webhook.ANSWER_READ} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.STEP_S:.0f} s to "
-         f"connect, {delivery.ANSWER_S:.0f} s per answer, {workers.SEND_TIMEOUT_S - workers.EARLIER_S:.0f} s in total "
+         f"connect, {delivery.ANSWER_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.EARLIER_S:.0f} s in total "
          f"(tests {delivery.ALL_S} s), {sending.MEMORY // MI} MiB"),
         ("HTTPS certificates", f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters, "
                                f"{probe.STEP_S:.0f} s per step, {looking.ALL_S} s in total, {looking.MEMORY // MI} "),

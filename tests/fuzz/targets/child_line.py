@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess, WorkerProcess
-from flask_hsmx_cluster.heartbeat.worker_clients import (
-    ArbiterClient,
-    ArbiterProcess,
-    DatabaseClient,
-    ServicesClient,
-    ServicesProcess,
-)
+from flask_hsmx_cluster.agent.workers import ArbiterProcess, ReplicatorProcess, ServicesProcess, WorkerProcess
+from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
 from flask_hsmx_cluster.worker import LONGEST_LINE
 
 from ..target import Broken, Target, line

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.agent.workers import ArbiterProcess
 from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
@@ -35,7 +36,7 @@ from flask_hsmx_cluster.decision.model import (
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
-from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, ArbiterProcess
+from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.etcd import Authority
 from tests.unit.heartbeat.test_status import NOW, runtime_of
 from tests.waiting import within

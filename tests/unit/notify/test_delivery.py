@@ -28,12 +28,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from flask_hsmx_cluster.agent.workers import SenderProcess
 from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
 from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
 from flask_hsmx_cluster.notify.message import Message, Notice
+from flask_hsmx_cluster.notify.sender import SenderProcess
 
 AT = "2030-01-02T03:04:05.000+00:00"
 DEAD = Notice(
@@ -534,6 +534,6 @@ def test_a_process_of_its_own_sends_and_says_how_it_went() -> None:
 
 def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        monkeypatch.setattr("flask_hsmx_cluster.agent.workers.SEND_TIMEOUT_S", 0.1)
+        monkeypatch.setattr("flask_hsmx_cluster.notify.sender.SEND_TIMEOUT_S", 0.1)
         target = replace(HOOK, address=f"http://127.0.0.1:{silent.getsockname()[1]}/")
         assert SenderProcess(target, MESSAGE).wait() == (False, "Sending timed out.")

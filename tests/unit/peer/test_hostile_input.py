@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess, WorkerDown, WorkerProcess
+from flask_hsmx_cluster.agent.workers import ReplicatorProcess, ServicesProcess, WorkerDown, WorkerProcess
 from flask_hsmx_cluster.control import read_json
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient, ServicesProcess
+from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
 from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.join import Joining, _Conversation
 from flask_hsmx_cluster.peer.rpc import open_answer, seal_request

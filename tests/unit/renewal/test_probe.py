@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from flask_hsmx_cluster.agent.workers import look as by_process
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.notify import delivery
+from flask_hsmx_cluster.renewal.manager import fetch_certificate as by_process
 from flask_hsmx_cluster.renewal.probe import NotSeen, look, parse
 
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)

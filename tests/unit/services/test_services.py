@@ -13,16 +13,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.agent.workers import ServicesProcess
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Term
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
-from flask_hsmx_cluster.heartbeat.worker_clients import (
-    ACTIVE,
-    BEFORE_ACTIVE,
-    BEFORE_PASSIVE,
-    ServicesClient,
-    ServicesProcess,
-)
+from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.services import hooks as services_hooks
 from flask_hsmx_cluster.services.config import ServicesConfig, hook_from, service_from
