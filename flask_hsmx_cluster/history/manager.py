@@ -14,7 +14,7 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..sentence import Sentence
 from ..settings.values import Json
 from . import timeline
@@ -71,7 +71,7 @@ class HistoryManager(Manager):
         try:
             self._more |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
         except ClusterError as error:
-            if isinstance(error, PeerUnavailable) or "does not understand" not in error.message:
+            if isinstance(error, PeerUnavailable) or error.message != NOT_UNDERSTOOD:
                 return Sentence("The latest events of %(peer)s may be missing. %(why)s",
                                 peer=peer["name"], why=error.message)  # fmt: skip
             return Sentence("%(peer)s runs an older version and shares no history. Its own events page shows its "

@@ -45,7 +45,7 @@ from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node,
 from ..settings.revisions import Heads
 from ..settings.values import Json, write
 from . import pairing
-from .rpc import PeerRPC
+from .rpc import NOT_UNDERSTOOD, PeerRPC
 
 log = logging.getLogger(__name__)
 
@@ -222,8 +222,7 @@ class Creator:
             answer = {"ok": False, "error": error.as_dict()}
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             log.warning("A joining gateway sent an invalid request: %r", error)
-            refused = RequestRefused(Sentence("The other gateway does not understand the request."),
-                                     Sentence("Update its firmware."))
+            refused = RequestRefused(NOT_UNDERSTOOD, Sentence("Update its firmware."))
             answer = {"ok": False, "error": refused.as_dict()}
         except Exception:
             log.exception("A pairing step failed")

@@ -50,6 +50,8 @@ VERSION = 1
 MAX_REMEMBERED = 4096
 #: How long a requested failover waits until the other gateway has the name of the user, s.
 ANNOUNCE_TIMEOUT_S = 0.5
+#: The answer to an unknown request. Never reword it: peers of every version compare this text.
+NOT_UNDERSTOOD = Sentence("The other gateway does not understand the request.")
 NO_INCARNATION = bytes(16)
 _HEADER = struct.Struct("!4sBBB16s16s16s16s")
 _MAGIC = b"HSMs"
@@ -412,8 +414,7 @@ class PeerRPC:
             if not isinstance(arguments, dict):
                 raise TypeError("arguments")
         except (ValueError, KeyError, TypeError):
-            return _refused(RequestRefused(Sentence("The other gateway does not understand the request."),
-                                           Sentence("Upgrade the other gateway.")))
+            return _refused(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
         try:
             if not self._is_member(request.sender):
                 if not strangers:

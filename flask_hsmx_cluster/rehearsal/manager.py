@@ -20,7 +20,7 @@ from ..agent.store.store import wall_time
 from ..alarms import Alarm
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
+from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..replication.quarantine.admin import DataAdmin
 from ..sentence import Sentence, joined
 from ..settings.values import Count, Json, max_length, write
@@ -39,8 +39,6 @@ ABANDONED_S = 15.0
 SHEETS_PER_MESSAGE = 4
 #: A window does not open if the gateways' clocks differ by more, s: one of them is wrong.
 MAX_CLOCK_DIFFERENCE_S = 300.0
-#: What version 0.1.0 answers to a request that it does not know.
-_NOT_UNDERSTOOD = "The other gateway does not understand the request."
 
 
 @dataclass(frozen=True)
@@ -350,7 +348,7 @@ class RehearsalManager(Manager):
             self._exchange()
         except ClusterError as error:
             self._peer_problem = Finding("peer", error.message, error.remedy)
-            if error.message == _NOT_UNDERSTOOD:
+            if error.message == NOT_UNDERSTOOD:
                 self._peer_problem = Finding("version", Sentence("The other gateway's version cannot rehearse."),
                                              Sentence("Upgrade the extension on the other gateway."))
             return False
