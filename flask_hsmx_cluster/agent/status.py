@@ -115,8 +115,8 @@ class AgentStatus(Agent):
         return self._heartbeat.alarms() + self._alarms(heads, self._not_in_force(self._heartbeat.role, heads))
 
     def _alarms(self, heads: Heads | None, not_in_force: ClusterError | None) -> list[dict[str, Any]]:
-        now, quarantine = boot_time_s(), self._data_admin.alarms() if self._data_admin else ()
-        self._registry.update((*self._membership_alarms(heads, not_in_force), *quarantine), now)
+        now = boot_time_s()
+        self._registry.update(self._membership_alarms(heads, not_in_force), now)
         found = self._registry.as_dicts(now)
         for manager in self._managers:
             if heads is not None or manager is not self._arbiter:  # a standalone gateway needs no arbiter

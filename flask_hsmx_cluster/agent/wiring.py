@@ -120,9 +120,9 @@ class Agent(ABC):
         self._history = HistoryManager(self._cluster, self._rpc, soon)
         self._support = Support(self._cluster, self._rpc, self._history, self.status, self.settings)
         self._interfaces = InterfaceManager(self._cluster)
-        managers = (self._settings, self._interfaces, self._settings.trials, self._path_mtu, self._firewall,
-                    self._notifier, self._renewal, self._data, self._services, self._pppoe, self._conntrack,
-                    self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
+        managers = (self._data_admin, self._settings, self._interfaces, self._settings.trials, self._path_mtu,
+                    self._firewall, self._notifier, self._renewal, self._data, self._services, self._pppoe,
+                    self._conntrack, self._files, self._history, self._rehearsals, arbiter)  # fmt: skip
         self._managers: list[Manager] = [manager for manager in managers if manager]  # in the order of their alarms
         self._alarm_log = AlarmLog()
         self._registry = AlarmRegistry()  # for alarms that belong to no manager
@@ -242,7 +242,7 @@ class Agent(ABC):
         """Return the jobs that start once the database is shared."""
         return {
             **(self._data.data_jobs() if self._data else {}),
-            **(self._data_admin.periodic_jobs() if self._data_admin else {}),
+            **(self._data_admin.data_jobs() if self._data_admin else {}),
         }
 
     def when_shared(self, call: Callable[[], None]) -> None:

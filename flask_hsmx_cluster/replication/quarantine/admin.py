@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 
 from ... import user
 from ...agent.cluster import Cluster
+from ...agent.manager import Manager
 from ...agent.scheduler import Periodic
 from ...agent.workers import ReplicatorProcess
 from ...alarms import Alarm
@@ -54,7 +55,7 @@ class _Request(NamedTuple):
         return self.serve(**peer_replies.read(self.arguments, arguments))
 
 
-class DataAdmin:
+class DataAdmin(Manager):
     """Routes each request to the gateway that holds the data, and records the outcome as an event.
 
     :param link: this gateway's replicator.
@@ -96,8 +97,8 @@ class DataAdmin:
     def shared(self) -> bool:
         return self._link.shared
 
-    def periodic_jobs(self) -> Periodic:
-        """Return period (s) and work of each job, by name."""
+    def data_jobs(self) -> Periodic:
+        """Return the jobs that start once the database is shared."""
         return {
             Sentence("data: events"): (NEWS_INTERVAL_S, self.record_events),
             Sentence("data: other gateway"): (PEER_INTERVAL_S, self.ask_peer),
