@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from flask import Blueprint, jsonify, make_response, redirect, render_template, request, url_for
+from wtforms import StringField
+from wtforms.validators import AnyOf
 
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..interfaces import web as interfaces_web
@@ -17,6 +19,12 @@ from ..web.form_fields import Ports
 from ..web.page import Answer, call, demand, http_status, page, say_saved, show_message
 from . import differences, review, rules
 from . import model as settings
+
+
+class ConflictForm(forms.BaseForm):
+    """Choose between two revisions."""
+
+    keep = StringField(validators=[AnyOf(("mine", "theirs"))])
 
 
 def register(blueprint: Blueprint) -> None:
@@ -193,13 +201,13 @@ def conflict_page() -> Answer:
         return redirect(url_for(".index"))
     mine, theirs = differences.sides(held)
     lines = differences.compare(mine["settings"], theirs["settings"])
-    return page("conflict", mine=mine, theirs=theirs, lines=lines, form=forms.ConflictForm(formdata=None))
+    return page("conflict", mine=mine, theirs=theirs, lines=lines, form=ConflictForm(formdata=None))
 
 
 @needs("administer")
 def resolve_conflict() -> Answer:
     """Keep one of two revisions."""
-    form = forms.ConflictForm()
+    form = ConflictForm()
     demand(form)
     answer = call("resolve_conflict", keep=form.keep.data)
     show_message(_("The conflict is resolved: revision %(n)s is in force.", n=answer["revision"]))

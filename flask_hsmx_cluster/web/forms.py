@@ -12,7 +12,7 @@ from typing import Any
 from flask import abort, current_app, request
 from flask_wtf import FlaskForm
 from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
-from wtforms.validators import AnyOf, Length, Optional, StopValidation
+from wtforms.validators import Length, Optional, StopValidation
 
 from ..errors import Finding
 from ..interfaces import config as interfaces_config
@@ -95,7 +95,7 @@ class _Rows(FieldList):
                 yield int(found[1])
 
 
-class _Form(FlaskForm):
+class BaseForm(FlaskForm):
     """Base of all forms. Hidden fields have no id, because a page has several forms."""
 
     class Meta(FlaskForm.Meta):
@@ -126,7 +126,7 @@ class _Form(FlaskForm):
         return self.meta.csrf_field_name in self.errors
 
 
-class ClusterForm(_Form):
+class ClusterForm(BaseForm):
     """Base of the forms that hold settings: it knows which field a finding is about."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -348,11 +348,11 @@ class JoinForm(ClusterForm):
         return None
 
 
-class ActionForm(_Form):
+class ActionForm(BaseForm):
     """A button."""
 
 
-class MaintenanceForm(_Form):
+class MaintenanceForm(BaseForm):
     """Switch maintenance on for a while, or off."""
 
     on = HiddenField(default="1")
@@ -365,13 +365,13 @@ class MaintenanceForm(_Form):
             raise StopValidation(_("Choose one of these times."))
 
 
-class ReplaceForm(_Form):
+class ReplaceForm(BaseForm):
     """Forget the other gateway."""
 
     sure = BooleanField(validators=[required(Sentence("Tick this if the other gateway will not come back."))])
 
 
-class TakeOverForm(_Form):
+class TakeOverForm(BaseForm):
     """Take over although the other gateway may still serve."""
 
     by = StringField(filters=[clean], validators=[
@@ -379,32 +379,10 @@ class TakeOverForm(_Form):
     sure = BooleanField(validators=[required(Sentence("Tick this to accept the risk."))])
 
 
-class AsideForm(_Form):
-    """Delete an archived copy."""
-
-    sure = BooleanField(validators=[required(Sentence("Tick this if the data is no longer needed."))])
-
-
-class ReapplyForm(_Form):
-    """Reapply a quarantined change. Overwriting an existing row needs its own confirmation."""
-
-    row_id = HiddenField()
-    node = HiddenField()
-    overwrite = HiddenField(default="")
-    seen = HiddenField(default="")
-    sure = BooleanField()
-
-
-class LeaveForm(_Form):
+class LeaveForm(BaseForm):
     """Leave the cluster; with ``force``, even if the peer is unreachable."""
 
     force = BooleanField()
-
-
-class ConflictForm(_Form):
-    """Choose between two revisions."""
-
-    keep = StringField(validators=[AnyOf(("mine", "theirs"))])
 
 
 def form_data(current: Mapping[str, Any], node_id: str, revision: int) -> dict[str, Any]:

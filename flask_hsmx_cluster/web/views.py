@@ -39,7 +39,6 @@ def register(blueprint: Blueprint) -> None:
     """Add the routes to a blueprint."""
     for path, view, method in (
         ("/status.json", status_json, "GET"),
-        ("/coverage", coverage, "GET"),
         ("/create", create_page, "GET"),
         ("/create", create, "POST"),
         ("/join", join_page, "GET"),
@@ -125,12 +124,6 @@ def _parts(status: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
     context = status_context(status)
     return {"page": "formed",
             "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names}}
-
-
-@needs("view")
-def coverage() -> Answer:
-    """Show what is shared of every table and field, and why."""
-    return page("coverage", coverage=state().coverage())
 
 
 # ---- forming ----

@@ -1,4 +1,4 @@
-"""The pages of quarantine, bulk actions, comparison and archived copies."""
+"""The pages and read-only REST endpoints of quarantine, bulk actions, comparison and archived copies."""
 
 from __future__ import annotations
 
@@ -6,15 +6,18 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from flask import Blueprint, Response, redirect, render_template, request, stream_with_context, url_for
+from flask import Blueprint, Response, jsonify, redirect, render_template, request, stream_with_context, url_for
+from wtforms import BooleanField, HiddenField
 
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ...extension import state as extension
+from ...sentence import Sentence
 from ...text import status as words
 from ...translate import gettext as _
 from ...web import forms
 from ...web.access import needs
-from ...web.page import Answer, call, demand, page, show_message
+from ...web.form_fields import required
+from ...web.page import Answer, call, demand, json_error, page, show_message
 from . import text as quarantine_words
 from .filter import Filter
 
@@ -23,6 +26,22 @@ EXPORT_ROWS = 200
 _TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 #: Example rows on the confirmation page of a bulk action.
 NAMED = 5
+
+
+class ReapplyForm(forms.BaseForm):
+    """Reapply a quarantined change. Overwriting an existing row needs its own confirmation."""
+
+    row_id = HiddenField()
+    node = HiddenField()
+    overwrite = HiddenField(default="")
+    seen = HiddenField(default="")
+    sure = BooleanField()
+
+
+class AsideForm(forms.BaseForm):
+    """Delete an archived copy."""
+
+    sure = BooleanField(validators=[required(Sentence("Tick this if the data is no longer needed."))])
 
 
 def register(blueprint: Blueprint) -> None:
@@ -42,6 +61,11 @@ def register(blueprint: Blueprint) -> None:
         ("/quarantine/many", sweep, "POST"),
         ("/quarantine/many/progress", sweep_progress, "GET"),
         ("/quarantine/many/stop", sweep_stop, "POST"),
+        ("/api/data/quarantine", api_data_quarantine, "GET"),
+        ("/api/data/quarantine/export", api_data_export, "GET"),
+        ("/api/data/quarantine/<int:row_id>", api_data_quarantine_row, "GET"),
+        ("/api/data/quarantine/sweep", api_data_swept, "GET"),
+        ("/api/data/aside", api_data_aside, "GET"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
 
@@ -137,7 +161,7 @@ def quarantine_row() -> Answer:
 @needs("administer")
 def reapply() -> Answer:
     """Reapply a change on the active gateway. On a conflict, show both values and ask."""
-    form = forms.ReapplyForm()
+    form = ReapplyForm()
     demand(form)
     node, row = form.node.data or "", row_id(form.row_id.data)
     sure = form.overwrite.data == "1"
@@ -152,10 +176,10 @@ def reapply() -> Answer:
     return redirect(url_for(".quarantine", node=node), 303)
 
 
-def _conflict_page(found: DataConflict, form: forms.ReapplyForm, row: int, node: str) -> Answer:
+def _conflict_page(found: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
     status = call("status")
     shown = call("quarantine_row", row_id=row, node=node)
-    fresh = forms.ReapplyForm(formdata=None, data={
+    fresh = ReapplyForm(formdata=None, data={
         "row_id": str(row), "node": node, "overwrite": "1", "seen": found.seen})
     fresh.sure.errors = list(form.sure.errors)
     return page(
@@ -232,13 +256,13 @@ def aside() -> Answer:
 @needs("administer")
 def aside_delete_page() -> Answer:
     """Ask for confirmation."""
-    return _delete_page(forms.AsideForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
+    return _delete_page(AsideForm(formdata=None), request.args.get("node", ""), request.args.get("name", ""))
 
 
 @needs("administer")
 def aside_delete() -> Answer:
     """Delete an archive."""
-    form = forms.AsideForm()
+    form = AsideForm()
     node, name = request.form.get("node", ""), request.form.get("name", "")
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
         return _delete_page(form, node, name)
@@ -248,7 +272,7 @@ def aside_delete() -> Answer:
     return redirect(url_for(".aside", node=node), 303)
 
 
-def _delete_page(form: forms.AsideForm, node: str, name: str) -> Answer:
+def _delete_page(form: AsideForm, node: str, name: str) -> Answer:
     status = call("status")
     kept = next((archive for archive in call("aside", node=node)["sets"] if archive["name"] == name), None)
     if kept is None:
@@ -320,3 +344,47 @@ def _action(action: str) -> tuple[str, quarantine_words.ActionWords]:
     if action not in actions:
         raise RequestRefused(_("No action was selected."), _("Press one of the buttons below the list."))
     return action, actions[action]
+
+
+# ---- REST: reading. The requests that change something are in web/api.py ----
+
+
+@needs("view")
+def api_data_quarantine() -> Response:
+    """Return a page of rows."""
+    after, limit = request.args.get("after", 0, type=int), request.args.get("limit", Filter.limit, type=int)
+    return _reply("quarantine", **replace(filter_from(request.args), after=after, limit=limit).page_arguments())
+
+
+@needs("view")
+def api_data_quarantine_row(row_id: int) -> Response:
+    """Return one row with its values."""
+    return _reply("quarantine_row", row_id=row_id)
+
+
+@needs("view")
+def api_data_swept() -> Response:
+    """Return the progress of the bulk action."""
+    return _reply("swept")
+
+
+@needs("view")
+def api_data_aside() -> Response:
+    """Return a gateway's archived data."""
+    return _reply("aside")
+
+
+@needs("view")
+def api_data_export() -> Response:
+    """Return all rows as a file, CSV or JSON."""
+    try:
+        return exported(request.args.get("format", "json"))
+    except ClusterError as error:
+        return json_error(error)
+
+
+def _reply(verb: str, **arguments: Any) -> Response:
+    try:
+        return jsonify(call(verb, **{"node": request.args.get("node", ""), **arguments}))
+    except ClusterError as error:
+        return json_error(error)
