@@ -25,11 +25,11 @@ from ..errors import ChecksFailed, Finding, RequestRefused, cause_of
 from ..interfaces import edit as interfaces_edit
 from ..settings import parsing
 from ..settings.cli import confirm_option, save_change
-from ..text import status as text_status
 from ..text.status import unprobed
 from ..translate import gettext as _
 from ..translate import ngettext
 from . import alias_import, edit
+from . import text as advertising
 from .config import ADVERTISE
 
 T = TypeVar("T")
@@ -62,8 +62,8 @@ def _list(text: str, as_json: bool) -> None:
     for entry in found:
         _print_entry(entry)
         if entry.advertise:
-            state = text_status.state(sent.get(entry.port))
-            kind = text_status.kind(entry.advertise)
+            state = advertising.state(sent.get(entry.port))
+            kind = advertising.kind(entry.advertise)
             say(_BELOW + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=state))
     if not found:
         say(_("No entries."))

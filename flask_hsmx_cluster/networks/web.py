@@ -11,13 +11,13 @@ from wtforms import Field, StringField, TextAreaField
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing
 from ..settings.values import Json
-from ..text import status as text_status
 from ..translate import gettext as _
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, PortField, clean
 from ..web.forms import RevisionForm
 from ..web.page import Answer, call, ports
 from . import alias_import, edit
+from . import text as advertising
 from .config import ADVERTISE
 
 #: Rows of a page.
@@ -59,7 +59,7 @@ class NetworkForm(_NetworkForm):
 
     address = StringField(filters=[clean])
     name = StringField(filters=[clean])
-    advertise = ChoiceField(choices=[(word, text_status.kind(word)) for word in ADVERTISE])
+    advertise = ChoiceField(choices=[(word, advertising.kind(word)) for word in ADVERTISE])
     dns = StringField(filters=[clean])
     kind, key = "network", "networks"
 
@@ -144,7 +144,7 @@ class NetworksPage(EntryPage):
             "forms": forms, "opened": sent.kind if sent else "", "preview": None, "filter": text, "found": len(found),
             "entries": found[number * PAGE : (number + 1) * PAGE], "number": number, "last": last,
             "counts": {key: len(self.settings.get(key, [])) for key in titles}, "title": titles.get,
-            "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)}, "advertising": text_status,
+            "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)}, "advertising": advertising,
             "advertised": {row["port"]: row for row in call("status")["router_advertisements"]} if advertises else {},
             "remove": RevisionForm(**self.initial()),
         }

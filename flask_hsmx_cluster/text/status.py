@@ -34,13 +34,6 @@ SHARED = {
     "mirrored": ("⇋", Sentence("swapped between the gateways")),
     "computed": ("=", Sentence("computed")),
 }
-#: Description of each router advertisement mode.
-_ADVERTISEMENT_MODES = {
-    "": Sentence("none are sent"),
-    "slaac": Sentence("guests make their own addresses"),
-    "stateless-dhcp": Sentence("guests make their own addresses, and ask DHCPv6 for the rest"),
-    "dhcp": Sentence("guests ask DHCPv6 for their addresses"),
-}
 
 
 def visible(text: str) -> str:
@@ -371,23 +364,3 @@ def take_over_plan(status: dict[str, Any]) -> list[str]:
         _("Both gateways then accept writes. When they reach each other again, the writes of one go to quarantine."),
         _("To be safe, first switch %(peer)s off or pull its cable to the guests.", peer=peer),
     ]
-
-
-def kind(word: str) -> str:
-    """Return the description of a router advertisement mode."""
-    return _(_ADVERTISEMENT_MODES[word]) if word in _ADVERTISEMENT_MODES else word
-
-
-def state(port: Mapping[str, Any] | None) -> str:
-    """Return the state of a port's router advertisements.
-
-    :param port: an entry of the status's ``router_advertisements``; None if this gateway lacks the port.
-    """
-    if port is None:
-        return _("this gateway does not have the interface")
-    if port["problem"]:
-        return _("not sent: %(why)s", why=_(port["problem"]))
-    if port["last_s"] is None:
-        return _("sent by the active gateway")
-    return _("sent for %(since)s, the last one %(last)s ago",
-             since=duration(port["since_s"]), last=duration(port["last_s"]))
