@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..sentence import joined
-from ..services.text import SIGNS, Kind, Row
+from ..services.text import Row
 from ..text import status as words
+from ..text.status import SIGNS, Kind
 from ..translate import gettext as _
 from ..translate import ngettext, number
 

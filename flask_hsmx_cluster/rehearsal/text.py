@@ -6,13 +6,14 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from ..settings.values import Json
-from ..text.status import milliseconds
+from ..text.status import SIGNS, milliseconds
 from ..translate import format_time, local_time, ngettext, number
 from ..translate import gettext as _
 from .sheet import STEPS
 from .window import DAYS
 
-_SIGNS = {"ok": "✓", "bad": "✕", "warn": "!", "info": "…", "plain": "–"}
+#: On a sheet, ``info`` mostly marks a step under way, and ``plain`` one that was left out.
+_SIGNS = SIGNS | {"info": "…", "plain": "–"}
 
 
 class Line(NamedTuple):

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ..services.text import SIGNS, Kind
 from ..settings.values import Json
 from ..text import status as words
+from ..text.status import SIGNS, Kind
 from ..translate import format_time, ngettext
 from ..translate import gettext as _
 from ..verbs import RENEWAL_KIND

@@ -7,14 +7,13 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ..text import status as words
+from ..text.status import SIGNS
 from ..translate import format_time, number
 from ..translate import gettext as _
 
 #: Grace period after a takeover before a read-only database is reported, s.
 WRITABLE_WITHIN_S = 5.0
 
-#: A symbol for each kind of status, so that colour is never the only cue.
-SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i"}
 
 
 @dataclass(frozen=True)

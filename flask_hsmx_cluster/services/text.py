@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any
 
 from ..text import status as words
+from ..text.status import SIGNS, Kind
 from ..translate import gettext as _
 from ..translate import number
-
-Kind = Literal["ok", "warn", "bad", "info", "plain"]
-#: A symbol for each kind of row, so that colour is never the only cue.
-SIGNS: dict[Kind, str] = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Literal
 
 from ..sentence import Sentence
 from ..translate import format_time, ngettext, number
@@ -26,6 +26,9 @@ NOTICES = {
 #: The note on the coverage report of a host without PostgreSQL.
 NOT_POSTGRESQL = Sentence("The database is not PostgreSQL, so it is not replicated. This report shows what PostgreSQL "
                           "would share.")
+Kind = Literal["ok", "warn", "bad", "info", "plain"]
+#: A symbol for each kind of status, so that colour is never the only cue.
+SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
 #: Symbol and label for each sharing mode of a table or field.
 SHARED = {
     "shared": ("⇄", Sentence("shared")),

@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication.text import SIGNS, describe
+from flask_hsmx_cluster.replication.text import describe
 from flask_hsmx_cluster.text import status as words
+from flask_hsmx_cluster.text.status import SIGNS
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, data_status, following_status, peer_status
