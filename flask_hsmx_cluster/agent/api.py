@@ -9,7 +9,7 @@ from typing import Any
 from ..decision.graceful_restart import RESTART_S
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, RequestRefused
 from ..files.manager import FilesManager
-from ..linux.clock import Moment
+from ..linux.clock import Moment, wall_time
 from ..peer.invitation import ends_from
 from ..preflight import checks
 from ..renewal.guide import Kind
@@ -22,7 +22,6 @@ from ..settings.revisions import Heads
 from ..settings.sync import filled
 from .cluster import new_key
 from .status import AgentStatus
-from .store.store import wall_time
 
 #: Characters of one answer to the verb ``events``; JSON may need twice as much.
 MAX_EVENTS_SIZE = 200_000

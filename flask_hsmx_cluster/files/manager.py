@@ -11,7 +11,6 @@ import select
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +20,7 @@ from ..agent.scheduler import Periodic
 from ..agent.workers import FilesProcess
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import PeerUnavailable, RequestRefused
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import routes_between
@@ -262,7 +261,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             return f"not now: {error.message}"
         here = {name: tree["digest"] for name, tree in found["trees"].items()}
         equal = {name: bool(digest) and here.get(name) == digest for name, digest in there.items()}
-        self._seen.compared(equal, boot_time_s(), datetime.now(UTC).isoformat(timespec="seconds"))
+        self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
         self.update_alarms()
         differing = [name for name, same in equal.items() if not same and there[name] and name in here]
         if found.get("busy") or not differing:
@@ -298,7 +297,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         if self._cluster.role() == "active":
             self._seen.there, self._seen.questions = theirs, questions
             equal = {name: bool(digest) and here.get(name) == digest for name, digest in theirs.items()}
-            self._seen.compared(equal, boot_time_s(), datetime.now(UTC).isoformat(timespec="seconds"))
+            self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
         return {"role": self._cluster.role(), "trees": here}
 
     def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:

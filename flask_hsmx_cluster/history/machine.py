@@ -7,8 +7,8 @@ import platform
 import sqlite3
 import subprocess
 from contextlib import suppress
-from datetime import UTC, datetime
 
+from ..linux.clock import wall_time
 from ..settings.values import Json
 from ..version import PROTOCOL, __version__
 
@@ -30,7 +30,7 @@ def versions(firmware: str) -> Json:
         "extension": __version__, "protocol": PROTOCOL, "firmware": firmware,
         "python": platform.python_version(), "kernel": platform.release(), "machine": platform.machine(),
         "sqlite": sqlite3.sqlite_version, "libraries": libraries,
-        "clock": datetime.now(UTC).isoformat(timespec="milliseconds"),
+        "clock": wall_time(),
     }  # fmt: skip
 
 

@@ -11,6 +11,7 @@ from flask import current_app
 
 from ..errors import AgentUnavailable, ClusterError
 from ..extension import state
+from ..linux.clock import wall_time
 from ..settings.redaction import redacted, secrets_in
 from ..settings.values import Json
 from . import machine
@@ -68,7 +69,7 @@ def collect(call: Callable[..., Json]) -> Json:
     nodes = [(status["node"], False), *([(status["peer"], True)] if status["peer"] else [])]
     found = {
         "format": 1,
-        "created_at": datetime.now(UTC).isoformat(timespec="seconds"),
+        "created_at": wall_time("seconds"),
         "created_on": name,
         "note": NOTE,
         "agent_error": None,

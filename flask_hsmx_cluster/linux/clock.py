@@ -13,6 +13,11 @@ def boot_time_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
+def wall_time(timespec: str = "milliseconds") -> str:
+    """Return the wall-clock time, ISO 8601 in UTC. It is for display, never for timeouts."""
+    return datetime.now(UTC).isoformat(timespec=timespec)
+
+
 def machine_boot_id() -> str:
     """Return the kernel's random id of this boot of the machine."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

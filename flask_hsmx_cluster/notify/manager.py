@@ -10,7 +10,6 @@ import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Any
 
 from ..agent.cluster import Cluster
@@ -18,7 +17,7 @@ from ..agent.manager import Manager
 from ..agent.scheduler import Periodic
 from ..alarms import Alarm, AlarmRegistry
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence, joined, restored, with_keys
 from ..settings.values import Json
@@ -228,7 +227,7 @@ class NotifyManager(Manager):
 
     def _speak(self, targets: dict[str, Target], own: dict[str, Notice], status: Json, now: float) -> None:
         reported, unseen = self._others_alarms(status, now)
-        heard, wall = {**reported, **own}, _wall()
+        heard, wall = {**reported, **own}, wall_time()
         grace = now - self._started_at < policy.GRACE_S
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
@@ -261,7 +260,7 @@ class NotifyManager(Manager):
             if due is None or state.due(now) or not self._may_send(name):  # unsent notices go first
                 continue
             if recipients := tuple(recipient for recipient in due.recipients if recipient in target.recipients):
-                self._begin(name, replace(target, recipients=recipients), due.news, _wall())
+                self._begin(name, replace(target, recipients=recipients), due.news, wall_time())
             else:
                 state.put_off.remove(due)
 
@@ -363,7 +362,7 @@ class NotifyManager(Manager):
         if target is None:
             raise RequestRefused(Sentence("There is no notification target %(name)s.", name=f"{name:.40}"),
                                  Sentence("Check the list of targets."))
-        wall, gateway = _wall(), self._cluster.config.node_name
+        wall, gateway = wall_time(), self._cluster.config.node_name
         text = Sentence("This is a test. Nothing is wrong.")
         news = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
         began = boot_time_s()
@@ -432,7 +431,7 @@ def _take_result(state: TargetState, sending: SenderProcess, arrived: bool, answ
     elif not arrived:
         state.failed(answer, now)
     else:
-        state.delivered(news, now, _wall())
+        state.delivered(news, now, wall_time())
         if sending.flaw or not sending.later:  # a deferred recipient is not known to be reachable
             state.flaw = sending.flaw
         if sending.later:
@@ -441,10 +440,6 @@ def _take_result(state: TargetState, sending: SenderProcess, arrived: bool, answ
 
 def _not_started(error: OSError) -> str:
     return Sentence("The sending process cannot be started: %(why)s.", why=cause_of(error))
-
-
-def _wall() -> str:
-    return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
 def limits_of(target: Target) -> Limits:

@@ -28,11 +28,11 @@ from ipaddress import ip_interface
 from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.store.store import PairingState, PeerFacts, wall_time
+from ..agent.store.store import PairingState, PeerFacts
 from ..control import read_json
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..interfaces import config as interfaces_config
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..preflight import checks
 from ..preflight import ports as preflight_ports
 from ..preflight.checks import EchoWindow, Facts, Report, routes_between

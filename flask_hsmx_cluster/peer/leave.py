@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ..agent.cluster import Cluster, new_key
-from ..agent.store.store import wall_time
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
+from ..linux.clock import wall_time
 from ..sentence import Sentence
 from ..settings import revisions
 from ..settings.revisions import Heads

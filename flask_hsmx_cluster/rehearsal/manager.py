@@ -16,10 +16,9 @@ from .. import user
 from ..agent.cluster import Cluster
 from ..agent.manager import DORMANT_S, Manager
 from ..agent.scheduler import Periodic
-from ..agent.store.store import wall_time
 from ..alarms import Alarm
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..replication.quarantine.admin import DataAdmin
 from ..sentence import Sentence, joined

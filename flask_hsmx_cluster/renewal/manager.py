@@ -12,7 +12,6 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import UTC, datetime
 from typing import Any
 
 from .. import worker
@@ -22,7 +21,7 @@ from ..agent.scheduler import Periodic
 from ..agent.workers import BARE, parse_message
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
-from ..linux.clock import boot_time_s, machine_boot_id
+from ..linux.clock import boot_time_s, machine_boot_id, wall_time
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import MIN_PROTOCOL
 from ..sentence import Sentence, restored, with_keys
@@ -363,7 +362,7 @@ class RenewalManager(Manager):
                                      Sentence("Continue that renewal."))
             former = self._guide()
             number = former.number + 1 if former else 1
-            began_at = datetime.now(UTC).isoformat(timespec="seconds")
+            began_at = wall_time("seconds")
             self._keep(Guide(number, kind, began_at, own.name, (Before.of(first), Before.of(second))))
         return self._agreed()
 
@@ -373,7 +372,7 @@ class RenewalManager(Manager):
             guide = self.under_way()
             if guide is None:
                 raise RequestRefused(Sentence("No renewal is in progress."))
-            self._keep(guide.ended(datetime.now(UTC).isoformat(timespec="seconds")))
+            self._keep(guide.ended(wall_time("seconds")))
         return self._agreed()
 
     def _agreed(self) -> Json:

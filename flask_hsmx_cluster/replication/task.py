@@ -7,10 +7,10 @@ import threading
 import time
 from collections.abc import Callable
 from contextvars import copy_context
-from datetime import UTC, datetime
 from typing import Any
 
 from ..errors import ClusterError, cause_of
+from ..linux.clock import wall_time
 from ..sentence import Sentence
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ class BackgroundTask:
         """Start ``work``, unless a run is under way. It may return fields for the final state."""
         if not self.under_way():
             self._began = time.monotonic()
-            self._update(**self._idle | {"under_way": True, "began_at": _now()} | fields)
+            self._update(**self._idle | {"under_way": True, "began_at": wall_time("seconds")} | fields)
             run = copy_context().run  # so that the task's events name the user who started it
             self._thread = threading.Thread(target=run, args=(self._run, work), name=self._name, daemon=True)
             self._thread.start()
@@ -60,7 +60,7 @@ class BackgroundTask:
         return outcome_of(error)
 
     def _finish(self, **outcome: Any) -> None:
-        self._update(**outcome, under_way=False, ended_at=_now(), progress=None, left_s=None)
+        self._update(**outcome, under_way=False, ended_at=wall_time("seconds"), progress=None, left_s=None)
 
     def _update(self, **fields: Any) -> None:
         self._state = {name: fields.get(name, value) for name, value in self._state.items()}
@@ -84,7 +84,3 @@ def outcome_of(error: Exception) -> dict[str, Any]:
     """Return the state of a task that has failed."""
     found = explained(error)
     return {"error": found.message, "remedy": found.remedy}
-
-
-def _now() -> str:
-    return datetime.now(UTC).isoformat(timespec="seconds")

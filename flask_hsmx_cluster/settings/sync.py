@@ -13,11 +13,11 @@ from uuid import uuid4
 from .. import user
 from ..agent.cluster import Cluster
 from ..agent.store.revision_log import Origin
-from ..agent.store.store import PeerFacts, wall_time
+from ..agent.store.store import PeerFacts
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from ..heartbeat import topology
 from ..interfaces.own_addresses import check_new
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..networks.config import Alias, Network
 from ..networks.rules import entries
 from ..peer.http_client import PeerRoute

@@ -11,7 +11,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, TypeVar
 from uuid import uuid4
@@ -22,7 +21,7 @@ from sqlalchemy.orm import Session
 from ... import models as m
 from ...heartbeat.data_freshness import DataFreshness
 from ...heartbeat.topology import Key
-from ...linux.clock import Moment, machine_boot_id
+from ...linux.clock import Moment, machine_boot_id, wall_time
 from ...logs import Trouble
 from ...sentence import Sentence
 from ...settings.revisions import Heads, Revision, RevisionRefused
@@ -89,11 +88,6 @@ class PairingState:
     code_hash: bytes
     expires_at_s: float
     joiner: str = ""
-
-
-def wall_time() -> str:
-    """Return the present wall time, ISO 8601, UTC, ms."""
-    return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
 def machine_id(state_dir: Path) -> str:
