@@ -87,7 +87,7 @@ class _Requests:
     """Asks for the frames of one port."""
 
     def __init__(self, membership: Membership, port: Port) -> None:
-        self._membership, self._port = membership, port
+        self._port = port
         self._virtual = topology.virtual_mac_of(membership.settings, port.name)
         # A neighbour advertisement without the router flag makes guests forget their router.
         advertised = port.name in topology.advertised_of(membership.settings)

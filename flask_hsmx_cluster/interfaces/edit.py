@@ -163,7 +163,7 @@ def with_addresses(
     return {**settings, config.KEY: sorted(rest, key=lambda item: str(item["port"]))}
 
 
-def fetched(settings: Json, node_id: str, peer_id: str, names: Sequence[str], ports: Iterable[Port]) -> Fetched:
+def fetched(settings: Json, peer_id: str, names: Sequence[str], ports: Iterable[Port]) -> Fetched:
     """Match the other gateway's ports with those of the section, by identical names only.
 
     :param names: of the section's rows.
@@ -271,7 +271,7 @@ def report(
     settings, node_id = held["settings"], held["node_id"]
     peer_id = next((node["node_id"] for node in settings["nodes"] if node["node_id"] != node_id), "")
     shown = rows(settings, node_id, ports)
-    peer = fetched(settings, node_id, peer_id, [row.port for row in shown], peer_ports or [])
+    peer = fetched(settings, peer_id, [row.port for row in shown], peer_ports or [])
     return {
         "interfaces": [asdict(row) for row in shown],
         "read_back": [asdict(result) for result in read_back(settings, node_id, ports, peer_ports)],

@@ -57,7 +57,7 @@ def fetch_into(form: SettingsForm, held: Json) -> list[tuple[str, str]]:
     except ClusterError as error:
         return [("warn", f"{_(error.message)} {_(error.remedy)}")]
     names = [row.form.port.data for row in form.interfaces]
-    fetched = edit.fetched(held["settings"], held["node_id"], form.peer_id, names, theirs)
+    fetched = edit.fetched(held["settings"], form.peer_id, names, theirs)
     filled, notes = [], []
     for row in form.interfaces:
         port, field = row.form.port.data, row.form.other

@@ -114,11 +114,6 @@ class TableScope:
         """Return schema and table with a dot between them."""
         return f"{self.schema}.{self.table}"
 
-    @property
-    def truncates(self) -> bool:
-        """Whether a TRUNCATE may be replicated: it ignores row conditions, and would take local rows with it."""
-        return self.kind != "local" and not self.rows
-
     def swapped(self, column: str) -> str:
         """Return which column of the peer holds what this one holds here."""
         for first, other in self.mirrored:

@@ -31,7 +31,7 @@ def publish(connection: psycopg.Connection[Any], scope: Scope) -> None:
     for name, truncates in (("whole", True), ("rows", False)):
         tables = []
         for table in scope.shared():
-            if table.truncates == truncates:
+            if bool(table.rows) != truncates:
                 columns = sql.SQL(" ({})").format(sql.SQL(", ").join(map(sql.Identifier, table.columns)))
                 rows = sql.SQL(" WHERE ({})").format(sql.SQL(table.rows))
                 tables.append(sql.Identifier(table.schema, table.table) + (columns if table.columns else sql.SQL(""))

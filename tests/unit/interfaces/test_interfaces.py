@@ -194,7 +194,7 @@ def test_a_port_with_more_addresses_than_can_be_entered_keeps_them_all() -> None
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
     shown = edit.rows(to_dict(GOOD), A, ports)
     assert [row.port for row in shown] == ["wan1"] and edit.crowded_ports(ports) == ["wan0"]
-    told = edit.fetched(to_dict(GOOD), A, B, ["wan0", "wan1"], ports)
+    told = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
     assert list(told.found) == ["wan1"] and told.unmatched == (
         "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(having(own("wan0", b=many[0])))
@@ -219,7 +219,7 @@ def test_identical_and_partly_different_names() -> None:
     theirs = [port("wan0", "", "203.0.113.3/29", "fe80::3/64", "junk"), port("lan0", ""),
               port("sync0", "", "10.9.0.2/24"), port("eth7", "", "192.0.2.9/24"), port("free7", ""),
               {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]}]
-    told = edit.fetched(settings, A, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
+    told = edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
     assert told.found == {"wan0": ("203.0.113.3/29",)}
     assert list(told.unmatched) == [
         "lan0 has no address on the other gateway.",
@@ -233,21 +233,21 @@ def test_identical_and_partly_different_names() -> None:
 def test_hostile_names_fill_nothing_and_are_cut_short() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
-    told = edit.fetched(to_dict(GOOD), A, B, ["wan0"], theirs)
+    told = edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
     assert told.found == {} and told.unmatched[0] == "wan0 is only on this gateway."
     assert all(len(text) < 120 and text.isprintable() for text in told.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
-    told = edit.fetched(to_dict(GOOD), A, B, ["wan0"], many)
+    told = edit.fetched(to_dict(GOOD), B, ["wan0"], many)
     assert told.found == {} and len(told.unmatched) == 21
     assert told.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
-    told = edit.fetched(to_dict(GOOD), A, B, ["wan0"], twice)
+    told = edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
     assert told.found == {} and "several times" in told.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
 def test_only_identical_names_are_ever_filled(names: list[str]) -> None:
-    told = edit.fetched(to_dict(GOOD), A, B, ["wan0", "lan0"],
+    told = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"],
                                    [port(name, "", "203.0.113.3/24") for name in names])
     assert set(told.found) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
 

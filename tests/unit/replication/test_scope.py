@@ -79,7 +79,7 @@ def test_own_addresses_of_wan_interfaces_are_local_rows() -> None:
     metadata = MetaData()
     Table("interface", metadata, Column("kind", String(8), primary_key=True), numbered())
     (found,) = read(metadata).scope.tables
-    assert (found.kind, found.rows, found.key, found.truncates) == ("shared", "kind <> 'wan'", ("kind", "id"), False)
+    assert (found.kind, found.rows, found.key) == ("shared", "kind <> 'wan'", ("kind", "id"))
 
 
 def test_the_other_reading_of_the_manual_keeps_lan_interfaces_on_their_machine() -> None:
