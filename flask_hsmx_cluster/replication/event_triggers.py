@@ -23,7 +23,7 @@ _ALTER: Final = r"""\malter\s+table(\s|/\*.*\*/|--[^\n]*\n|if\s+exists|only)*(("
 
 # These tables are not a versioned schema step, so that a downgrade stays possible.
 _FUNCTIONS: Final = rf"""
--- It has rows only within a statement: how a table was before.
+-- A table's state before an ALTER TABLE. Rows exist only during that statement.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (
     publication name NOT NULL, relation regclass NOT NULL, local_columns int2[], row_filter text, key int2[],
     shape text[]);
@@ -61,7 +61,7 @@ BEGIN
 END
 $$;
 
--- The active gateway tells of such a change within the stream, by a row that it deletes at once.
+-- The active gateway announces such a change in the replication stream, by inserting and deleting a marker row.
 CREATE OR REPLACE FUNCTION hsmx_cluster.on_altered() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -88,7 +88,8 @@ BEGIN
 END
 $$;
 
--- Puts the guard of a table on a relation of its partition tree. It fires for an UPDATE of these columns; NULL: of any.
+-- Installs a table's write fence trigger on one relation of its partition tree. The trigger fires for an UPDATE of
+-- these columns, or of any column if they are NULL.
 CREATE OR REPLACE FUNCTION hsmx_cluster.put_guard(root regclass, relation regclass, columns text) {_HELPER} AS $$
 DECLARE
     guard pg_trigger;

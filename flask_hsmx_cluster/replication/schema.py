@@ -10,6 +10,8 @@ from .connections import Connection, DatabaseFailure, failures, fetch_one
 from .names import PUBLICATIONS, SCHEMA
 from .row_sql import identifiers
 
+# The text of a released step is frozen, comments included. They call throttling "brake", and one run of the server a
+# "life".
 _TABLES = """
 CREATE SCHEMA hsmx_cluster;
 GRANT USAGE ON SCHEMA hsmx_cluster TO PUBLIC;
@@ -170,20 +172,21 @@ BEGIN
 END
 $$;
 
--- Whether the lease that a statement of this transaction has found has not ended, and the server has not either. What
--- it notes is true whoever calls it.
+-- Returns whether the lease is still valid and the server has not restarted. It also caches the reading for other
+-- commits. Any caller may do that: the cached value is always true.
 CREATE OR REPLACE FUNCTION hsmx_cluster.in_time() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
 DECLARE
     until_cs pg_catalog.int8 := {_UNTIL_CS};
-    -- The midst of the time in which others are content with it.
+    -- The middle of the 10 ms in which other commits reuse this reading.
     seen pg_catalog.int8 := ({_WALL_US} OPERATOR(pg_catalog.+) 5000::pg_catalog.float8)::pg_catalog.int8;
     left_cs pg_catalog.int8 := until_cs OPERATOR(pg_catalog.-) {_BOOT_CS};
 BEGIN
-    -- A transaction that was made read-only after it wrote cannot note it; its commit is none the worse.
+    -- The lease ends with the server.
     IF ({_SAME_SERVER}) IS NOT TRUE THEN
         RETURN false;
     END IF;
+    -- A transaction that became read-only after writing cannot cache the reading, but may still commit.
     IF left_cs OPERATOR(pg_catalog.>) 25::pg_catalog.int8
         AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
     THEN
@@ -201,8 +204,8 @@ BEGIN
 END
 $$;
 
--- Where a write is not simply free: it is refused, or slowed, once for each transaction and before that locks anything
--- by it. A brake that is not renewed ends by itself.
+-- The slow path: refuses a write without a lease, or throttles it. A transaction is throttled once, before its write
+-- locks any row. Throttling expires unless it is renewed.
 CREATE OR REPLACE FUNCTION hsmx_cluster.hinder(what text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER AS $$
 BEGIN
@@ -220,8 +223,8 @@ BEGIN
 END
 $$;
 
--- Once for each statement: whether a lease is granted. The first one of a transaction leaves a row, whose trigger asks
--- at the commit whether the lease has not ended, too. All of it has the writer's rights: to change them takes longer.
+-- Checks for each statement that a lease is granted. The first statement of a transaction inserts a row, whose trigger
+-- checks the lease's end at commit. The function runs with the writer's rights, because switching roles is slower.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard() RETURNS trigger
 LANGUAGE plpgsql SECURITY INVOKER AS $$
 DECLARE
@@ -234,12 +237,12 @@ BEGIN
         INSERT INTO hsmx_cluster.commit_check VALUES (0);
         noted := pg_catalog.set_config('hsmx_cluster.to_be_checked', 'yes', true);  -- faster than PERFORM
     END IF;
-    RETURN NEW;  -- null here, and no expression that each transaction has to prepare
+    RETURN NEW;  -- null here; unlike the literal NULL, it needs no preparation in each transaction
 END
 $$;
 
--- For tables of which only some rows are shared: each row is asked. The condition is the trigger's argument. Whoever
--- has a table, if only a temporary one, may give it this trigger with any condition: so it has the writer's rights.
+-- Checks each row of a partly shared table. The trigger's argument is the row condition. The function runs with the
+-- writer's rights, because the owner of any table, even a temporary one, can attach it with any condition.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard_row() RETURNS trigger
 LANGUAGE plpgsql SECURITY INVOKER SET search_path = pg_catalog AS $$
 DECLARE
@@ -262,8 +265,8 @@ BEGIN
 END
 $$;
 
--- For partitioned tables: a TRUNCATE of one partition would not reach the other gateway. That of the whole table notes
--- its partitions, and each of them strikes itself off.
+-- Refuses a TRUNCATE of a single partition, which would not be replicated. A TRUNCATE of the whole table lists its
+-- partitions first, and each partition then removes itself from the list.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard_whole() RETURNS trigger
 LANGUAGE plpgsql SECURITY INVOKER SET search_path = pg_catalog AS $$
 DECLARE
@@ -285,8 +288,8 @@ BEGIN
 END
 $$;
 
--- For tables of which only some rows are shared: a TRUNCATE is not published, as it would take the other gateway's own
--- rows. So their rows are deleted first. The replica role keeps the host's triggers and foreign keys out of that.
+-- Deletes the rows of a partly shared table before a TRUNCATE. The TRUNCATE is not published, because it would remove
+-- the peer's local rows. The replica role disables the host's triggers and foreign keys meanwhile.
 CREATE OR REPLACE FUNCTION hsmx_cluster.delete_rows() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
 BEGIN
@@ -295,7 +298,7 @@ BEGIN
 END
 $$;
 
--- Each argument is a sequence's oid, and by how much the position that the other gateway knows may lag.
+-- Publishes sequence positions. Each argument is a sequence's oid and the lag allowed for the peer's copy.
 CREATE OR REPLACE FUNCTION hsmx_cluster.tell_sequences() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -312,20 +315,20 @@ END
 $$;
 REVOKE ALL ON FUNCTION hsmx_cluster.delete_rows, hsmx_cluster.tell_sequences FROM PUBLIC;
 
--- A transaction that was begun within the lease must not be committed after it. A client may want deferred checks at
--- once (SET CONSTRAINTS ALL IMMEDIATE, as some frameworks do): then this one is made, and deferred again to the commit.
+-- Refuses a commit after the lease has ended. If a client runs deferred checks early (SET CONSTRAINTS ALL IMMEDIATE, as
+-- some frameworks do), this check runs then and is deferred again to the commit.
 CREATE OR REPLACE FUNCTION hsmx_cluster.guard_commit() RETURNS trigger
 LANGUAGE plpgsql SECURITY INVOKER AS $$
 DECLARE
     stack pg_catalog.text;
     wordy boolean;
 BEGIN
-    -- What an expression takes is its preparation, once for each transaction: nearly all are done with this one.
+    -- The fast path of nearly all commits. It is one expression, because each is prepared again in every transaction.
     IF pg_catalog.current_query() OPERATOR(pg_catalog.=) ANY ({_COMMITS}) AND {_WAITS} AND {_JUST_SEEN}
     THEN
         RETURN OLD;  -- null, as in guard()
     END IF;
-    -- Whatever server, database, role or session have set: shared data is acknowledged when both gateways have it.
+    -- Commits of shared data wait for both gateways, whatever the server, database, role or session has set.
     IF pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.<>) ALL (ARRAY['on', 'remote_apply']) THEN
         IF pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''
             AND NOT pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'hsmx_cluster')
@@ -342,15 +345,15 @@ BEGIN
             PERFORM hsmx_cluster.refuse('what this transaction wrote');
         END IF;
     END IF;
-    wordy := pg_catalog.octet_length(pg_catalog.current_query()) OPERATOR(pg_catalog.>) 10;  -- than 'COMMIT' is
+    wordy := pg_catalog.octet_length(pg_catalog.current_query()) OPERATOR(pg_catalog.>) 10;  -- longer than 'COMMIT'
     IF wordy AND pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.<>) '0'
         AND pg_catalog.current_query() OPERATOR(pg_catalog.~*) '{_PREPARES}'
     THEN
         RAISE EXCEPTION 'Shared data cannot be written in a prepared transaction'
             USING ERRCODE = 'feature_not_supported', HINT = 'It might be committed when this gateway may not write.';
     END IF;
-    -- At a commit nothing but this function runs. Else there is doubt, which a second row settles: its check is made
-    -- at once, or not, as this one.
+    -- At a real commit only this function is on the stack. Otherwise a second row shows whether checks run immediately:
+    -- its trigger fires in the same mode as this one.
     GET DIAGNOSTICS stack = PG_CONTEXT;
     IF pg_catalog.strpos(stack, pg_catalog.chr(10)) OPERATOR(pg_catalog.>) 0
         OR wordy AND pg_catalog.current_query() OPERATOR(pg_catalog.~~*) '%constraints%'
@@ -367,7 +370,7 @@ BEGIN
     RETURN NULL;
 END
 $$;
--- What a writer's own rights must be enough for.
+-- The functions that run with the writer's rights need these.
 GRANT INSERT ON hsmx_cluster.commit_check TO PUBLIC;
 GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server, hsmx_cluster.lease_seen,
     hsmx_cluster.unhindered TO PUBLIC;
