@@ -14,7 +14,7 @@ from typing import Any
 
 from ..errors import ClusterError, Replaced, RequestRefused
 from ..files.preflight import host_key
-from ..firewall.nft_table import PacketTable, sources_of
+from ..firewall.nft_table import NftTable, sources_of
 from ..firewall.rules import Service, services
 from ..heartbeat import topology
 from ..heartbeat.interface import HeartbeatService
@@ -55,7 +55,7 @@ class Cluster:
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
         self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", setter)
-        self.table = PacketTable(config.firewall == "table", store.record)
+        self.table = NftTable(config.firewall == "table", store.record)
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False
         self._copied = False  # like ``foreign``, but also outside of a cluster

@@ -123,12 +123,12 @@ def run(config: AgentConfig) -> None:
         return
     writer = StoreWriter(store)
     jobs = Jobs()
-    link = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
+    replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
     stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
     client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
     loop = HeartbeatLoop(
-        writer, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=link,
+        writer, TermMemory.of(config.state_dir), config.heartbeat_port, clock_stepped=jobs.rearm, link=replicator,
         synchronous=config.synchronous, services=services, arbiter=client,
     )  # fmt: skip
     arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
@@ -144,7 +144,7 @@ def run(config: AgentConfig) -> None:
         threading.Timer(LEAVE_AFTER_S, stop).start()
 
     service = AgentAPI(
-        config, store, loop, jobs.as_dicts, link=link, services=(services, loop.services), files=files,
+        config, store, loop, jobs.as_dicts, replicator=replicator, services=(services, loop.services), files=files,
         soon=jobs.soon, leave=leave, arbiter=arbiter, post=partial(post, stalled=set()),
     )  # fmt: skip
 
@@ -200,7 +200,7 @@ def run(config: AgentConfig) -> None:
     files.stop()
     if arbiter is not None:
         arbiter.stop()
-    link.stop()
+    replicator.stop()
     writer.close()
 
 

@@ -62,9 +62,9 @@ class Agent(ABC):
 
     :param job_report: returns the periodic jobs as the verb ``status`` shows them.
     :param post: sends bytes to the peer; replaced in tests.
-    :param link: the replicator; None: the database is never shared.
+    :param replicator: the database worker; None: the database is never shared.
     :param services: the services worker and the loop's client of it; None: nothing follows the role.
-    :param hand: sets own addresses; replaced in tests.
+    :param setter: sets own addresses; replaced in tests.
     :param files: the files worker; None: no files are synchronised.
     :param soon: runs a job now.
     :param leave: ends this process without a handover.
@@ -77,9 +77,9 @@ class Agent(ABC):
         heartbeat: HeartbeatService,
         job_report: Callable[[], list[dict[str, Any]]] = list,
         post: http_client.Post = http_client.post,
-        link: ReplicatorProcess | None = None,
+        replicator: ReplicatorProcess | None = None,
         services: tuple[ServicesProcess, ServicesClient] | None = None,
-        hand: AddressSetter | None = None,
+        setter: AddressSetter | None = None,
         files: FilesProcess | None = None,
         soon: Callable[[str], None] = lambda _name: None,
         arbiter: ArbiterManager | None = None,
@@ -88,15 +88,20 @@ class Agent(ABC):
         self._config, self._store, self._heartbeat, self._arbiter = config, store, heartbeat, arbiter
         self._job_report, self._soon, self._leave = job_report, soon, leave
         self._seen_heads: Heads | None = None
-        self._cluster = Cluster(config, store, heartbeat, hand)
+        self._cluster = Cluster(config, store, heartbeat, setter)
         self._rpc = PeerRPC(self._cluster, post)
         self._active = ActiveGateway(self._rpc, heartbeat.snapshot)
         self._path_mtu = PathMtu(self._cluster, self._rpc, soon)
-        self._data = ReplicationManager(self._cluster, self._rpc, link, heartbeat.listen_to_children) if link else None
+        self._data = (
+            ReplicationManager(self._cluster, self._rpc, replicator, heartbeat.listen_to_children)
+            if replicator else None
+        )
         check_data = self._data.check_links if self._data else lambda _routes, _peer: iter(())
         self._revisions = SettingsSync(self._cluster, self._rpc, check_data)
         self._settings = SettingsManager(self._cluster, self._rpc, self._revisions, soon)
-        self._data_admin = DataAdmin(self._cluster, self._rpc, link, self._data.seen) if link and self._data else None
+        self._data_admin = (
+            DataAdmin(self._cluster, self._rpc, replicator, self._data.seen) if replicator and self._data else None
+        )
         self._services = (
             ServicesManager(self._cluster, self._rpc, *services, heartbeat.listen_to_children) if services else None
         )

@@ -215,7 +215,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._seen.changed(trees)
         if self._cluster.role() == "passive" and self._peer_facts:
             missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
-            self._seen.told(trees.keys() & self._names(), boot_time_s())
+            self._seen.reported(trees.keys() & self._names(), boot_time_s())
             self._pull(trees)
             if missed:
                 self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})

@@ -59,7 +59,7 @@ class Seen:
         for name in names:
             self._equal[name] = False
 
-    def told(self, names: Iterable[str], now: float) -> None:
+    def reported(self, names: Iterable[str], now: float) -> None:
         """Record that the peer has reported changes, which are being pulled."""
         self._reported_at.update(dict.fromkeys(names, now))
 

@@ -36,7 +36,7 @@ class Nftables(Protocol):
     def replace_table(self, name: str, body: str) -> None: ...
 
 
-class PacketTable:
+class NftTable:
     """Keeps the table as it is to be. Thread-safe.
 
     :param wanted: False: there is none, and one that a former configuration has left is removed.

@@ -74,10 +74,11 @@ def history(span: str, limit: int, before: int | None, as_json: bool) -> None:
     for lane in found["lanes"]:
         say(f"{lane['name']}: {text.lane(lane)}")
     say(f"Incidents in the last {text.spans()[span]}: {found['total']}")
-    for one in found["incidents"]:
-        outage = f" (outage {text.outage(one)})" if one["outage"] else ""
-        say(f"{format_time(one['at'], 'seconds')} {text.incident_sign(one)[1]} {one['id']}  {text.title(one)}{outage}")
-        say(f"    {text.reason(one)}")
+    for entry in found["incidents"]:
+        outage = f" (outage {text.outage(entry)})" if entry["outage"] else ""
+        at, sign = format_time(entry["at"], "seconds"), text.incident_sign(entry)[1]
+        say(f"{at} {sign} {entry['id']}  {text.title(entry)}{outage}")
+        say(f"    {text.reason(entry)}")
     if found["before"]:
         say(f"Older ones: flask cluster history --span {span} --before {found['before']}")
     return _say_problem(found)

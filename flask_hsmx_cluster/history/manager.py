@@ -102,7 +102,7 @@ class HistoryManager(Manager):
         heads = self._cluster.heads()
         if heads is None:
             return [(self._cluster.node_id, self._cluster.config.node_name)]
-        return sorted(((node.node_id, node.name) for node in heads.applied.settings.nodes), key=lambda one: one[::-1])
+        return sorted(((node.node_id, node.name) for node in heads.applied.settings.nodes), key=lambda pair: pair[::-1])
 
     # Verbs ----------------------------------------------------------------------------------------------
 
@@ -117,21 +117,21 @@ class HistoryManager(Manager):
 
     def _history(self, since: float, until: float, limit: int, before: float) -> Json:
         heads, gateways = self.archive.heads(), self.gateways()
-        found = [one for one in timeline.incidents(timeline.in_order(heads)) if since <= one.lead.at < until]
+        found = [entry for entry in timeline.incidents(timeline.in_order(heads)) if since <= entry.lead.at < until]
         marks = timeline.marks(found, until - since)
-        earlier = [one for one in reversed(found) if one.at * 1000 < before]
-        last = next((one.last_move() for one in reversed(found) if one.moves), None)
-        shown = [*earlier[:limit], *([last] if last else []), *(one for one, _ in marks)]
-        bodies = self.archive.bodies({event for one in shown for event in one.telling})
+        earlier = [entry for entry in reversed(found) if entry.at * 1000 < before]
+        last = next((entry.last_move() for entry in reversed(found) if entry.moves), None)
+        shown = [*earlier[:limit], *([last] if last else []), *(entry for entry, _ in marks)]
+        bodies = self.archive.bodies({event for entry in shown for event in entry.telling})
         records = [*(self._record(node, heads) for node, _ in gateways), Record((), (), 0.0)]
         return {
             "since": iso(since), "until": iso(until),
             "lanes": [{"node_id": node, "name": name,
                        "periods": timeline.lane(records[index], records[1 - index], since, until)}
                       for index, (node, name) in enumerate(gateways)],
-            "marks": [{**one.summary(bodies), "more": more} for one, more in marks],
+            "marks": [{**entry.summary(bodies), "more": more} for entry, more in marks],
             "last_failover": last.summary(bodies) if last else None,
-            "incidents": [one.summary(bodies) for one in earlier[:limit]], "total": len(found),
+            "incidents": [entry.summary(bodies) for entry in earlier[:limit]], "total": len(found),
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }  # fmt: skip
 
@@ -166,8 +166,8 @@ class HistoryManager(Manager):
         return {
             **incident.summary(bodies), "events": shown, "omitted": len(around) - len(shown),
             "gateways": [name for _, name in self.gateways()], "clock": self._cluster.config.node_name,
-            "previous": next((one.events[0].link for one in reversed(found) if one.at < incident.at), None),
-            "next": next((one.events[0].link for one in found if one.at > incident.at), None), "problem": problem,
+            "previous": next((entry.events[0].link for entry in reversed(found) if entry.at < incident.at), None),
+            "next": next((entry.events[0].link for entry in found if entry.at > incident.at), None), "problem": problem,
         }  # fmt: skip
 
     def graphs(self, span: str) -> Json:
@@ -192,7 +192,7 @@ def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incid
     if not link:
         if not found:
             raise RequestRefused(Sentence("No incident is recorded."), Sentence("Nothing needs to be done."))
-        return next((one for one in reversed(found) if one.moves), found[-1])
+        return next((entry for entry in reversed(found) if entry.moves), found[-1])
     event = next((event for event in events if event.link == link), None)
     if event is None:
         raise RequestRefused(
@@ -200,4 +200,4 @@ def _find(link: str, events: Sequence[Head], found: Sequence[Incident]) -> Incid
             Sentence("Check the link, or open it on the other gateway. The last %(count)s events of each gateway are "
                      "kept.", count=KEPT["event"]),
         )  # fmt: skip
-    return next((one for one in found if one.at <= event.at <= one.events[-1].at), Incident([event], []))
+    return next((entry for entry in found if entry.at <= event.at <= entry.events[-1].at), Incident([event], []))

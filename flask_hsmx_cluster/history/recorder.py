@@ -114,7 +114,7 @@ class Recorder:
         if not number:
             return 0, None
         times = (_seconds(event["at"]) for event in self._cluster.store.events(20))
-        at = max([at, *(one for one in times if one < self._started)])
+        at = max([at, *(when for when in times if when < self._started)])
         if self._cluster.heads() is not None:
             booted = boot_time_s() < time.time() - at
             minutes = max(1, math.ceil((self._started - at) / 60))
@@ -198,7 +198,7 @@ class Recorder:
         self._archive.add(
             node,
             [(here(_seconds(event["at"])), {**event, "offset_ms": round(offset * 1000)}) for event in page["events"]],
-            [one._replace(at=here(one.at), off_since=one.off_since and here(one.off_since)) for one in samples],
+            [row._replace(at=here(row.at), off_since=row.off_since and here(row.off_since)) for row in samples],
         )
         table: Table
         for table in KEPT:

@@ -18,7 +18,7 @@ from . import machine
 from .config import SUPPORT_PARTS
 
 #: The other gateway is not asked for further parts after this time, s. A web worker must not be held for long.
-PATIENCE_S = 12.0
+PEER_TIMEOUT_S = 12.0
 #: Most pages of one gateway's events.
 MAX_PAGES = 40
 NO_JOURNAL = (
@@ -92,10 +92,10 @@ def _add_without_agent(found: Json, failure: ClusterError) -> None:
         found["note"] += f" {NOT_SEARCHED}"
     own |= added
     found["agent_error"] = redacted(failure.as_dict(), secrets)
-    missing = [one for one in found["missing"] if one["gateway"] != own["name"] or one["part"] not in added]
-    for one in missing:
-        if (one["gateway"], one["part"]) == (own["name"], "journal"):
-            one["why"] = UNREAD_JOURNAL
+    missing = [gap for gap in found["missing"] if gap["gateway"] != own["name"] or gap["part"] not in added]
+    for gap in missing:
+        if (gap["gateway"], gap["part"]) == (own["name"], "journal"):
+            gap["why"] = UNREAD_JOURNAL
     found["missing"] = redacted(missing, secrets)
 
 
@@ -117,7 +117,7 @@ def _secrets() -> set[str]:
 
 def _gateway(call: Callable[..., Json], node: Json, peer: bool, missing: list[Json]) -> Json:
     found: Json = {"name": node["name"], "node_id": node["id"], **dict.fromkeys(SUPPORT_PARTS)}
-    deadline, why = time.monotonic() + PATIENCE_S, ""
+    deadline, why = time.monotonic() + PEER_TIMEOUT_S, ""
     for part in SUPPORT_PARTS:
         if part == "events" or not (peer and time.monotonic() > deadline):
             try:

@@ -39,11 +39,11 @@ def title(incident: Json) -> str:
 
 def reason(incident: Json) -> str:
     """Return why the role moved, or what was seen."""
-    told = incident["text"]
+    text = incident["text"]
     if incident["failover"]:
-        why = told.values.get("why") if isinstance(told, Sentence) else told.partition(": ")[2]
-        return _("Reason: %(why)s.", why=_(why)) if why else _(told)
-    return _("%(name)s: %(text)s", name=incident["node"], text=_(told))
+        why = text.values.get("why") if isinstance(text, Sentence) else text.partition(": ")[2]
+        return _("Reason: %(why)s.", why=_(why)) if why else _(text)
+    return _("%(name)s: %(text)s", name=incident["node"], text=_(text))
 
 
 def outage(incident: Json) -> str:

@@ -67,7 +67,7 @@ def lane(own: Record, other: Record, since: float, until: float) -> list[Json]:
         if at >= until:
             break
         states[source] = state
-        known = next((one for one in states if one not in ("unknown", "gap")), "")
+        known = next((state for state in states if state not in ("unknown", "gap")), "")
         _append(points, max(at, since), known or ("off" if states[0] == "gap" else "unknown"))
     if len(points) > MAX_PERIODS:
         all_points, points, step_s = points, [], (until - since) / MAX_PERIODS
@@ -232,7 +232,8 @@ def _is_separate(incident: Incident, event: Head) -> bool:
 def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
     """Return the incidents that get a mark, each with the number of lesser ones that are too close for their own."""
     chosen: dict[float, tuple[Incident, int]] = {}
-    for incident in sorted(found, key=lambda one: (bool(one.moves), _RANKS.get(one.severity, 0), one.at), reverse=True):
+    ranked = sorted(found, key=lambda entry: (bool(entry.moves), _RANKS.get(entry.severity, 0), entry.at), reverse=True)
+    for incident in ranked:
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
         if near is None:
             chosen[incident.at] = incident, 0

@@ -44,7 +44,7 @@ COVERED = (
 #: The fields of an alarm in a report.
 _REPORTED = ("ident", "gateway", "key", "severity", "text", "remedy")
 #: Limit on the alarms in one report.
-MAX_TOLD = 200
+MAX_REPORTED = 200
 #: A passive gateway that is not ready is an alarm after this time, s.
 NOT_READY_S = 60.0
 log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ IDLE_INTERVAL_S = 10.0
 #: A passive gateway reports at least this often, s.
 HAND_OVER_INTERVAL_S = 30.0
 #: How long its report is valid, s.
-TOLD_LASTS_S = 90.0
+REPORT_VALID_S = 90.0
 #: A passive gateway notifies directly after failing to forward for this long, s.
 ALONE_AFTER_S = 15.0
 #: Messages that are on their way at once.
@@ -75,7 +75,7 @@ def collect_alarms(rows: Iterable[Mapping[str, Any]], node: str, other: str, gat
     :raises KeyError, TypeError: a row is malformed.
     """
     found = {}
-    for row in list(rows)[:MAX_TOLD]:
+    for row in list(rows)[:MAX_REPORTED]:
         key = clean(row["key"])
         severity = "critical" if row["severity"] == "critical" else "warning"
         ident = identity(key, node, other)
@@ -183,17 +183,17 @@ class NotifyManager(Manager):
             return f"{len(self._sending)} sending, {queued} queued"
 
     def _states(self) -> dict[str, TargetState]:
-        return self._memory.voices
+        return self._memory.targets
 
     def _match(self, targets: dict[str, Target]) -> None:
         """Keep exactly one state for each target."""
-        voices = self._states()
-        for name in [name for name in voices if name not in targets]:
-            del voices[name]
+        states = self._states()
+        for name in [name for name in states if name not in targets]:
+            del states[name]
             if name in self._sending:
                 self._sending.pop(name).end()
         for name, target in targets.items():
-            state = voices.setdefault(name, TargetState())
+            state = states.setdefault(name, TargetState())
             if self._matched.get(name, target) != target:  # it may have been corrected: the next message shows
                 state.flaw, state.next_at = "", 0.0
         self._matched = targets
@@ -232,7 +232,7 @@ class NotifyManager(Manager):
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
             state, limits = self._states()[name], limits_of(target)
-            nodes = {ident.rpartition("@")[2] for ident in state.said if "@" in ident}
+            nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             state.tell(self._events, now, limits)
             others = {ident: alarm for ident, alarm in heard.items() if alarm.key != f"notify_{name}"}
             state.hear(others, now, wall, limits, unseen=unseen, gone=nodes - known, grace=grace)
@@ -244,7 +244,7 @@ class NotifyManager(Manager):
     def _others_alarms(self, status: Json, now: float) -> tuple[dict[str, Notice], set[str]]:
         """Return the peer's alarms, and its id if they are unknown at present."""
         peer = status["peer"]["id"] if status["peer"] else ""
-        if self._peer_report is not None and self._peer_report[1] == peer and now - self._peer_report[0] < TOLD_LASTS_S:
+        if self._peer_report and self._peer_report[1] == peer and now - self._peer_report[0] < REPORT_VALID_S:
             return self._peer_report[2], set()
         return {}, {peer} if peer else set()
 
@@ -364,10 +364,10 @@ class NotifyManager(Manager):
                                  Sentence("Check the list of targets."))
         wall, gateway = wall_time(), self._cluster.config.node_name
         text = Sentence("This is a test. Nothing is wrong.")
-        news = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
+        notice = Notice("test", "test", "test", gateway, "info", text, at=wall).named()
         began = boot_time_s()
         try:
-            sending = self._send(target, self._message((news,), wall))
+            sending = self._send(target, self._message((notice,), wall))
             arrived, answer = sending.wait()
         except OSError as error:
             raise RequestRefused(_not_started(error)) from None

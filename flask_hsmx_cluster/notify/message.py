@@ -167,15 +167,14 @@ class Layout:
         return f"{iso[:10]} {iso[11:19]} UTC"
 
 
-def line(news: Notice) -> str:
+def line(notice: Notice) -> str:
     """Return a notice as one log line."""
-    times = f" ({news.times} times)" if news.times > 1 else ""
-    remedy = f" {news.remedy}" if news.kind in ("raised", "reminder") and news.remedy else ""
-    return f"{_SIGNS[news.kind]}: {news.gateway}: {news.text}{times}{remedy}"
+    times = f" ({notice.times} times)" if notice.times > 1 else ""
+    remedy = f" {notice.remedy}" if notice.kind in ("raised", "reminder") and notice.remedy else ""
+    return f"{_SIGNS[notice.kind]}: {notice.gateway}: {notice.text}{times}{remedy}"
 
 
 def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
     kinds = list(_SIGNS)
     return sorted(news, key=lambda notice: (
         notice.kind == "over", -SEVERITIES.index(notice.severity), kinds.index(notice.kind), notice.at))  # fmt: skip
-

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..sentence import Sentence, joined
+from .config import SEVERITIES
 from .message import Notice, at_least
 
 #: Notices within this time are batched into one message, s.
@@ -49,11 +50,11 @@ class AlarmHistory:
     """The last notice about an alarm.
 
     :param at: when it was queued.
-    :param open: it said that the alarm is raised.
+    :param open: it reported the alarm as raised.
     :param again: how often the alarm has recurred since then without a notice.
     """
 
-    news: Notice
+    notice: Notice
     at: float
     open: bool = True
     again: int = 0
@@ -76,7 +77,7 @@ class PutOff:
 class TargetState:
     """A target's history, queue and delivery state."""
 
-    said: dict[str, AlarmHistory] = field(default_factory=dict)
+    histories: dict[str, AlarmHistory] = field(default_factory=dict)
     waiting: list[Notice] = field(default_factory=list)
     present: set[str] = field(default_factory=set)
     dropped: int = 0
@@ -105,7 +106,7 @@ class TargetState:
         for ident, alarm in heard.items():
             self._there(alarm, now, wall, limits)
             self.present.add(ident)
-        for ident in [ident for ident, said in self.said.items() if said.open] + list(self.present):
+        for ident in [ident for ident, last in self.histories.items() if last.open] + list(self.present):
             node = ident.rpartition("@")[2] if "@" in ident else ""
             if ident in heard or node in unseen or (grace and node not in gone):
                 continue
@@ -122,24 +123,24 @@ class TargetState:
         self._bound(now)
 
     def _there(self, alarm: Notice, now: float, wall: str, limits: Limits) -> None:
-        said, ident = self.said.get(alarm.ident), alarm.ident
-        if said is None:
-            return self._say("raised", alarm, now, wall) if self._fits(alarm) else None
-        worse = said.open and alarm.severity == "critical" != said.news.severity
-        quiet = now - said.at < limits.repeat_s
-        if ident not in self.present and not said.open:
-            said.again += 1
-        if worse or (not said.open and not quiet):
-            return self._say("raised", alarm, now, wall, times=max(1, said.again))
-        if said.open and limits.remind_s and now - said.at >= limits.remind_s:
-            return self._say("reminder", alarm, now, wall)
+        last, ident = self.histories.get(alarm.ident), alarm.ident
+        if last is None:
+            return self._notify("raised", alarm, now, wall) if self._fits(alarm) else None
+        worse = last.open and alarm.severity == "critical" != last.notice.severity
+        quiet = now - last.at < limits.repeat_s
+        if ident not in self.present and not last.open:
+            last.again += 1
+        if worse or (not last.open and not quiet):
+            return self._notify("raised", alarm, now, wall, times=max(1, last.again))
+        if last.open and limits.remind_s and now - last.at >= limits.remind_s:
+            return self._notify("reminder", alarm, now, wall)
         return None
 
     def _over(self, ident: str, now: float, wall: str, silently: bool) -> None:
-        said = self.said.get(ident)
-        if said is None or not said.open:
+        last = self.histories.get(ident)
+        if last is None or not last.open:
             return
-        said.open = False
+        last.open = False
         for at, notice in enumerate(self.waiting):
             if notice.ident == ident and notice.kind in ("raised", "reminder"):
                 if notice.kind == "raised":  # nobody knows yet that it was there
@@ -149,47 +150,47 @@ class TargetState:
                     self.waiting[at] = replace(notice, kind="over", at=wall)
                 return
         if not silently:
-            self._wait(replace(said.news, kind="over", at=wall, times=1, id=""), now)
+            self._wait(replace(last.notice, kind="over", at=wall, times=1, id=""), now)
 
     def _after_the_quiet(self, now: float, wall: str, limits: Limits) -> None:
         """After the repeat interval, report how often an alarm flapped, or forget it."""
-        for ident, said in list(self.said.items()):
-            if said.open or ident in self.present or now - said.at < limits.repeat_s:
+        for ident, last in list(self.histories.items()):
+            if last.open or ident in self.present or now - last.at < limits.repeat_s:
                 continue
-            if said.again:
-                self._wait(replace(said.news, kind="passed", at=wall, times=said.again, id=""), now)
-                said.again, said.at = 0, now
+            if last.again:
+                self._wait(replace(last.notice, kind="passed", at=wall, times=last.again, id=""), now)
+                last.again, last.at = 0, now
             else:
-                del self.said[ident]
+                del self.histories[ident]
 
-    def _say(self, kind: str, alarm: Notice, now: float, wall: str, times: int = 1) -> None:
-        news = replace(alarm, kind=kind, at=wall, times=times)
-        self.said[alarm.ident] = AlarmHistory(news, now)
+    def _notify(self, kind: str, alarm: Notice, now: float, wall: str, times: int = 1) -> None:
+        new = replace(alarm, kind=kind, at=wall, times=times)
+        self.histories[alarm.ident] = AlarmHistory(new, now)
         for at, notice in enumerate(self.waiting):
             if notice.ident == alarm.ident and notice.kind == "raised":
-                if not at_least(notice.severity, news.severity):  # with another id: the milder one may be on its way
-                    self.waiting[at] = news.named()
+                if not at_least(notice.severity, new.severity):  # with another id: the milder one may be on its way
+                    self.waiting[at] = new.named()
                 return
-        self._wait(news, now)
+        self._wait(new, now)
 
-    def _wait(self, news: Notice, now: float) -> None:
+    def _wait(self, notice: Notice, now: float) -> None:
         if not self.waiting:
             self.waits_since = now
-        self.waiting.append(news.named())
+        self.waiting.append(notice.named())
 
     def _bound(self, now: float) -> None:
         while len(self.waiting) > MAX_WAITING:
-            least = min(self.waiting, key=lambda notice: ("info", "warning", "critical").index(notice.severity))
+            least = min(self.waiting, key=lambda notice: SEVERITIES.index(notice.severity))
             self.waiting.remove(least)
             self.dropped += 1
 
     def _fits(self, alarm: Notice) -> bool:
         """Return whether the history can take an alarm, evicting a cleared one. A critical alarm always fits."""
-        if len(self.said) >= MAX_HISTORY and alarm.severity != "critical":
-            past = next((ident for ident, said in self.said.items() if not said.open and ident not in self.present), "")
-            if not past:
+        if len(self.histories) >= MAX_HISTORY and alarm.severity != "critical":
+            cleared = (ident for ident, last in self.histories.items() if not last.open and ident not in self.present)
+            if not (past := next(cleared, "")):
                 return False
-            del self.said[past]
+            del self.histories[past]
         return True
 
     # -- sending ----------------------------------------------------------------------------------------------
@@ -236,8 +237,8 @@ class TargetState:
         """Return the history of delivered notices, for the peer."""
         unsent = {notice.ident for notice in self.waiting}
         return [
-            {"news": said.news.as_dict(), "age_s": now - said.at, "open": said.open, "again": said.again}
-            for ident, said in self.said.items() if ident not in unsent
+            {"news": last.notice.as_dict(), "age_s": now - last.at, "open": last.open, "again": last.again}
+            for ident, last in self.histories.items() if ident not in unsent
         ]  # fmt: skip
 
     def adopt(self, history: Iterable[Mapping[str, Any]], now: float) -> None:
@@ -245,8 +246,8 @@ class TargetState:
 
         :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
         """
-        self.said = dict(map(lambda row: _said(row, now), list(history)[:MAX_HISTORY]))
-        self.present = {ident for ident, said in self.said.items() if said.open}
+        self.histories = dict(map(lambda row: _history_from(row, now), list(history)[:MAX_HISTORY]))
+        self.present = {ident for ident, last in self.histories.items() if last.open}
 
     def hand_over(self) -> list[Notice]:
         """Return the notices to forward. The peer derives those of raised alarms itself."""
@@ -268,15 +269,15 @@ class TargetState:
         """Return the stored form. Times become ages, because the clock restarts at boot."""
         return {
             "said": [
-                {"news": said.news.as_dict(), "age_s": now - said.at, "open": said.open, "again": said.again}
-                for said in self.said.values()
+                {"news": last.notice.as_dict(), "age_s": now - last.at, "open": last.open, "again": last.again}
+                for last in self.histories.values()
             ],
             "waiting": [notice.as_dict() for notice in self.waiting],
             "dropped": self.dropped,
             "flaw": self.flaw,
             "put_off": [
                 {
-                    "news": [news.as_dict() for news in deferred.news],
+                    "news": [notice.as_dict() for notice in deferred.news],
                     "recipients": deferred.recipients,
                     "attempts": deferred.attempts,
                 }
@@ -302,8 +303,8 @@ class TargetState:
         return state
 
 
-def _said(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:
-    news, age_s, again = Notice.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
+def _history_from(row: Mapping[str, Any], now: float) -> tuple[str, AlarmHistory]:
+    notice, age_s, again = Notice.from_dict(row["news"]), float(row["age_s"]), int(row["again"])
     if not 0 <= age_s < 1e9 or not 0 <= again < 10**6:
         raise ValueError("invalid history")
-    return news.ident, AlarmHistory(news, now - age_s, row["open"] is True, again)
+    return notice.ident, AlarmHistory(notice, now - age_s, row["open"] is True, again)

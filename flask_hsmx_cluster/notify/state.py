@@ -23,19 +23,19 @@ log = logging.getLogger(__name__)
 
 FILE_NAME = "notifications.json"
 #: Limit on the file's size, bytes.
-MOST = 8 * 1024 * 1024
+MAX_SIZE = 8 * 1024 * 1024
 
 
 @dataclass
 class StateFile:
     """The stored state.
 
-    :param voices: by name of the target.
+    :param targets: each target's state, by its name.
     :param seen: id of the newest event that was taken up; None: none was.
     """
 
     path: Path
-    voices: dict[str, TargetState] = field(default_factory=dict)
+    targets: dict[str, TargetState] = field(default_factory=dict)
     seen: int | None = None
     _written: str = ""
     _trouble: Trouble = field(default_factory=lambda: Trouble(log, "The notification history can be saved again"))
@@ -45,11 +45,11 @@ class StateFile:
         path = Path(directory) / FILE_NAME
         try:
             with path.open("rb") as file:
-                data = json.loads(file.read(MOST))
+                data = json.loads(file.read(MAX_SIZE))
             data = restored(data, data.get("sentences"))
             now, passed_s = boot_time_s(), max(0.0, -Moment(**data["at"]).left_s())
-            voices = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
-            return cls(path, voices, None if data["seen"] is None else int(data["seen"]))
+            states = {str(name): TargetState.from_dict(row, now, passed_s) for name, row in data["voices"].items()}
+            return cls(path, states, None if data["seen"] is None else int(data["seen"]))
         except FileNotFoundError:
             return cls(path)
         except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
@@ -59,7 +59,7 @@ class StateFile:
     def save(self) -> None:
         """Write the state if it has changed."""
         now = boot_time_s()
-        states = {name: voice.to_dict(now) for name, voice in self.voices.items()}
+        states = {name: state.to_dict(now) for name, state in self.targets.items()}
         content = json.dumps([_without_ages(states), self.seen])
         if content == self._written:
             return
@@ -74,4 +74,4 @@ class StateFile:
 
 
 def _without_ages(states: Mapping[str, Any]) -> Any:
-    return {name: {**state, "said": [{**said, "age_s": 0} for said in state["said"]]} for name, state in states.items()}
+    return {name: {**state, "said": [{**row, "age_s": 0} for row in state["said"]]} for name, state in states.items()}

@@ -62,7 +62,7 @@ class Dialler:
 
     @property
     def up(self) -> bool:
-        return self.pppd is not None and self.pppd.told.stage == "up" and not self._end_by
+        return self.pppd is not None and self.pppd.log.stage == "up" and not self._end_by
 
     @property
     def ending(self) -> bool:
@@ -103,11 +103,11 @@ class Dialler:
                     self.pppd.kill()
                 return max(self._end_by, now + 0.05)
             if not self.up and now - self.since > MAX_DIAL_S:
-                self.pppd.told.fault = Sentence("The connection was not established within %(seconds)s s.",
+                self.pppd.log.fault = Sentence("The connection was not established within %(seconds)s s.",
                                                 seconds=f"{MAX_DIAL_S:.0f}")
                 self.release(now)
             return now + 60 if self.up else self.since + MAX_DIAL_S + 0.01
-        progress = self.pppd.told
+        progress = self.pppd.log
         ended = bool(self._end_by) and not progress.fault
         lasted_s = now - self.since if was_up else 0.0
         self.pppd, self._end_by, self.since = None, 0.0, now
@@ -324,7 +324,7 @@ class PPPoE:
 
     def _shown(self, line: Dialler, now: float) -> dict[str, Any]:
         state, text = self._state(line, now)
-        progress = line.pppd.told if line.pppd is not None else None
+        progress = line.pppd.log if line.pppd is not None else None
         up = progress if state == "up" else None
         return {
             "name": line.connection.name,
@@ -356,8 +356,8 @@ class PPPoE:
             if line.ending:
                 return "ending", Sentence("Disconnecting")
             if line.up:
-                return "up", Sentence("Up with %(address)s", address=line.pppd.told.address)
-            if line.pppd.told.stage == "discovery":
+                return "up", Sentence("Up with %(address)s", address=line.pppd.log.address)
+            if line.pppd.log.stage == "discovery":
                 return "dialling", Sentence("Looking for an access concentrator on %(port)s", port=line.connection.port)
             return "dialling", Sentence("Negotiating with the provider")
         if not line.connection.enabled:

@@ -182,7 +182,7 @@ class Pppd:
 
     def __init__(self, connection: Connection, program: str, directory: Path) -> None:
         self.connection = connection
-        self.told = PppdLog()
+        self.log = PppdLog()
         self.code: int | None = None
         self._program, self._file = program, directory / f"{connection.name}.options"
         self._process: subprocess.Popen[bytes] | None = None
@@ -198,8 +198,8 @@ class Pppd:
         call = [] if privileged else ["call", PEER_FILE]
         # It ends with this process; where pppd is setuid root the kernel forgets that, and `end_orphans` remains.
         argv = ["setpriv", "--pdeathsig", "TERM", self._program, *call, "file", str(self._file)]
-        self.told.own_mac = _mac(self.connection.port)
-        if not self.told.own_mac:  # pppd would take its name for an unknown option
+        self.log.own_mac = _mac(self.connection.port)
+        if not self.log.own_mac:  # pppd would take its name for an unknown option
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
             self._file.unlink(missing_ok=True)
@@ -237,9 +237,9 @@ class Pppd:
                 for line in lines:
                     if not line.startswith(b"Plugin "):  # it loads that before it opens our file
                         self._forget_file()
-                    self.told.take(line.decode(errors="replace").strip(), self.connection.port)
+                    self.log.take(line.decode(errors="replace").strip(), self.connection.port)
             else:
-                self.told.fault = Sentence("pppd was killed because it flooded its log.")
+                self.log.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
         except BlockingIOError:
             pass
@@ -252,10 +252,10 @@ class Pppd:
         process.stdout.close()
         self.code = code
         self._tell_provider()
-        if not self.told.fault and not self._asked_to_end:
+        if not self.log.fault and not self._asked_to_end:
             exited = Sentence("pppd exited with status %(code)s.", code=code)
-            self.told.fault = _EXITS.get(code, Sentence("pppd was killed.") if code < 0 else exited)
-        self.told.wrong_password |= code == 19
+            self.log.fault = _EXITS.get(code, Sentence("pppd was killed.") if code < 0 else exited)
+        self.log.wrong_password |= code == 19
         return False
 
     def terminate(self) -> None:
@@ -269,9 +269,9 @@ class Pppd:
 
     def _tell_provider(self) -> None:
         """Send a PADT if pppd has not. Debian's pppd ends the PPP link but leaves the PPPoE session open."""
-        if self.told.session and not self.told.ended_properly:
-            send_padt(self.connection.port, self.told.own_mac, self.told.concentrator_mac, self.told.session)
-            self.told.ended_properly = True
+        if self.log.session and not self.log.ended_properly:
+            send_padt(self.connection.port, self.log.own_mac, self.log.concentrator_mac, self.log.session)
+            self.log.ended_properly = True
 
     def _signal(self, number: signal.Signals) -> None:
         self._asked_to_end = True

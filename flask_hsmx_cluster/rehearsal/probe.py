@@ -59,12 +59,12 @@ def targets(
     """
     shared, by_name, found = shared_of(settings), {port.name: port for port in ports}, []
     not_own = {planned.address.ip for planned in shared}
-    wanted = {one.address.ip: one for one in shared if not one.alias and not one.address.is_link_local}
+    wanted = {entry.address.ip: entry for entry in shared if not entry.alias and not entry.address.is_link_local}
     for ip, planned in list(wanted.items())[:MAX_ADDRESSES]:
         port, peer_mac = by_name.get(planned.port), peer_macs.get(planned.port)
         own = [held.interface.ip for held in port.addresses if held.interface.ip not in not_own] if port else []
-        near = [one for one in own if one in planned.address.network]
-        near += [one for one in own if one.version == ip.version == 6 and one.is_link_local]
+        near = [address for address in own if address in planned.address.network]
+        near += [address for address in own if address.version == ip.version == 6 and address.is_link_local]
         if port is None or peer_mac is None or (ip.version == 6 and not near):
             found.append(Target(Record(str(ip), planned.port)))
             continue

@@ -263,17 +263,17 @@ class Snapshot:
 
 
 @contextmanager
-def snapshot(gateways: Gateways, slot: str, patience_s: float) -> Iterator[Snapshot]:
+def snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator[Snapshot]:
     """Export a snapshot of the active gateway, valid within the context.
 
     It comes from a temporary slot. Streaming later resumes from the permanent slot, which also has all changes after
     the snapshot's position.
 
     :param slot: name of the temporary slot.
-    :param patience_s: timeout for the peer's open transactions.
+    :param timeout_s: timeout for the peer's open transactions.
     :raises psycopg.errors.LockNotAvailable: a transaction stayed open for longer.
     """
-    deadline = time.monotonic() + patience_s
+    deadline = time.monotonic() + timeout_s
     parameters: dict[str, Any] = {"replication": "database"}
     with gateways.open_peer(**parameters) as replication:
         while True:

@@ -21,7 +21,7 @@ class DataEvent:
     evidence: tuple[str, ...] = ()
 
 
-def news(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEvent]:
+def events_between(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEvent]:
     """Return the events between two reports.
 
     :param before: the previous reply to ``look``; ``now``: the present one.

@@ -136,7 +136,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinks()
         self._strange = Trouble(log, "The other gateway's database is known")
-        self._patience_s = ASK_S
+        self._facts_timeout_s = ASK_S
         rpc.handle("data_facts", lambda _sender, _arguments: self._facts())
         rpc.handle("data_alarms", self._on_alarms)
         rpc.handle("data_fork", lambda _sender, _arguments: self._fork())
@@ -282,14 +282,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _ask_facts(self, peer_id: str) -> dict[str, Any] | None:
         if self._peer_facts is None or self._peer_facts["node_id"] != peer_id:
             try:
-                answer = self._rpc.ask("data_facts", self._patience_s)
+                answer = self._rpc.ask("data_facts", self._facts_timeout_s)
                 self._peer_facts = {**peer_replies.facts(answer), "node_id": peer_id}
             except ClusterError as error:
                 self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
-                self._peer_facts, self._patience_s = None, ASK_AGAIN_S
+                self._peer_facts, self._facts_timeout_s = None, ASK_AGAIN_S
             else:
                 self._strange.over()
-                self._patience_s = ASK_S
+                self._facts_timeout_s = ASK_S
         return self._peer_facts
 
     def _password(self, server: str) -> str:

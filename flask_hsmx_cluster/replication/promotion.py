@@ -170,17 +170,17 @@ def _end(connection: Connection, sessions: bytes) -> None:
         time.sleep(LOOK_INTERVAL_S)
 
 
-def demote(connection: Connection, patience_s: float) -> bool:
+def demote(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
 
-    Sessions still in a transaction after ``patience_s`` are terminated. The synchronous standby name is cleared only
+    Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name is cleared only
     afterwards, because that reports success to waiting commits (hard case ``demotion``).
 
     :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
     """
     with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
-        orderly = _wait_for_writers(connection, patience_s)
+        orderly = _wait_for_writers(connection, timeout_s)
         if commit_mode.name(connection) and not orderly:
             commit_mode.set_name(connection, NOBODY)
         deadline = time.monotonic() + MAX_END_S
@@ -194,14 +194,14 @@ def demote(connection: Connection, patience_s: float) -> bool:
         return orderly
 
 
-def give_up(connection: Connection, patience_s: float) -> bool:
+def give_up(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes for a handover; False if a transaction did not end in time, and this gateway was demoted at once.
 
     If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
     """
     with failures(Sentence("The database cannot be made read-only")):
         write_fence.revoke(connection)
-        orderly = _wait_for_writers(connection, patience_s)
+        orderly = _wait_for_writers(connection, timeout_s)
         if not orderly:
             demote(connection, 0)
         return orderly
@@ -213,12 +213,12 @@ def warm_up_handover(connection: Connection) -> None:
         connection.execute(statement, prepare=True)
 
 
-def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
+def confirmed(connection: Connection, slot: str, timeout_s: float) -> bool:
     """Wait until the peer has everything that was written here; False if not in that time."""
     # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
     # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
-    deadline = time.monotonic() + patience_s
+    deadline = time.monotonic() + timeout_s
     while dict[str, int](connection.execute(_CONFIRMED, prepare=True).fetchall()).get(slot, 0) <= position:
         if time.monotonic() > deadline:
             return False
@@ -226,8 +226,8 @@ def confirmed(connection: Connection, slot: str, patience_s: float) -> bool:
     return True
 
 
-def _wait_for_writers(connection: Connection, patience_s: float) -> bool:
-    deadline = time.monotonic() + patience_s
+def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
+    deadline = time.monotonic() + timeout_s
     while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
         if time.monotonic() >= deadline:
             return False

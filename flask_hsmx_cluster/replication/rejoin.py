@@ -109,7 +109,7 @@ class _Branch:
 
 def rejoin(
     gateways: Gateways, scope: Scope, fork: Fork, *, progress: Callable[[RejoinStep], None] = lambda _: None,
-    most_applied: int = MAX_APPLIED, patience_s: float = TIMEOUT_S, stalled: Collection[str] = (),
+    most_applied: int = MAX_APPLIED, timeout_s: float = TIMEOUT_S, stalled: Collection[str] = (),
 ) -> Rejoined:
     """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
 
@@ -118,27 +118,27 @@ def rejoin(
 
     :param fork: what the active gateway stored when it was promoted.
     :param most_applied: WAL, bytes, up to which a backlog is applied by the subscription itself.
-    :param patience_s: how long open transactions of the active gateway are waited for.
+    :param timeout_s: how long open transactions of the active gateway are waited for.
     :param stalled: subscriptions whose worker cannot apply a change. Their rows are replaced, if that works.
     :raises DatabaseFailure: a database fails, or a transaction of the active gateway stays open for too long.
     :raises SchemaMismatch: a shared table or column is missing here.
     :raises MalformedMessage: a slot's content cannot be read.
     """
     with failures(Sentence("The resync failed")):
-        return _Rejoin(gateways, scope, fork, progress, most_applied, patience_s, stalled).run()
+        return _Rejoin(gateways, scope, fork, progress, most_applied, timeout_s, stalled).run()
 
 
 class _Rejoin:
     def __init__(
         self, gateways: Gateways, scope: Scope, fork: Fork, progress: Callable[[RejoinStep], None], most_applied: int,
-        patience_s: float, stalled: Collection[str],
+        timeout_s: float, stalled: Collection[str],
     ) -> None:
         self._gateways, self._own, self._peer = gateways, gateways.own, gateways.peer
         self._scope = scope
         self._source = Source(gateways.own_id, fork.term)
         self._progress = progress
         self._most_applied = most_applied
-        self._patience_s = patience_s
+        self._timeout_s = timeout_s
         self._stalled = stalled
         self._branches = [
             _Branch(
@@ -287,7 +287,7 @@ class _Rejoin:
             way = "compare" if compare else "replace"
             self._stop(branch)
             try:
-                with self._snapshot(branch, self._patience_s if needed or stalled else 0) as position:
+                with self._snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
@@ -336,14 +336,14 @@ class _Rejoin:
         return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
-    def _snapshot(self, branch: _Branch, patience_s: float) -> Iterator[str]:
+    def _snapshot(self, branch: _Branch, timeout_s: float) -> Iterator[str]:
         """Put the connection to the active gateway into a snapshot; gives the position that it is at.
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
         """
         self._progress(RejoinStep(Sentence("Waiting for open transactions on the active gateway"), branch.subscription))
         with (
-            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", patience_s) as seen,
+            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as seen,
             self._peer.transaction(),
         ):
             seen.enter(self._peer)

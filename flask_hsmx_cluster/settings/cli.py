@@ -143,10 +143,10 @@ def revisions(before: int | None, as_json: bool) -> None:
     found = call("revisions", **({"before": before} if before else {}))
     if as_json:
         return print_json(found)
-    for one in found["revisions"]:
-        who = "restored automatically" if one["automatic"] else _saved_by(one)
-        say(f"Revision {one['revision']}{' (in force)' if one['in_force'] else ''}, {one['changed_at']}, {who}")
-        print_differences(one)
+    for entry in found["revisions"]:
+        who = "restored automatically" if entry["automatic"] else _saved_by(entry)
+        say(f"Revision {entry['revision']}{' (in force)' if entry['in_force'] else ''}, {entry['changed_at']}, {who}")
+        print_differences(entry)
     if found["more"]:
         say(f"Older revisions: flask cluster settings revisions --before {found['revisions'][-1]['revision']}")
     return None

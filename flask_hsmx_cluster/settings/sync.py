@@ -367,10 +367,10 @@ class SettingsSync:
         if lack is None:
             self.undelivered = self._failing_since = None
             return
-        text, patience_s = lack
+        text, timeout_s = lack
         if self._failing_since is None:
             self._failing_since = now
-        lasts = now - self._failing_since >= patience_s
+        lasts = now - self._failing_since >= timeout_s
         self.undelivered = ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message),
                                         error.remedy) if lasts else None
 

@@ -107,7 +107,7 @@ class Trials(Manager):
         self._cluster, self._rpc, self._sync, self._soon = cluster, rpc, sync, soon
         self._lock = threading.RLock()  # never held while the peer is asked
         self._started_at = boot_time_s()
-        self._told: Trial | None = None  # what the peer knows
+        self._shared: Trial | None = None  # the trial as the peer knows it
         self._failure: ClusterError | None = None  # why the way back could not be taken
         self._moves: tuple[str, dict[str, str]] = "", {}
         self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
@@ -209,7 +209,8 @@ class Trials(Manager):
         return held if held and not held.closed else None
 
     def _unsettled(self) -> bool:
-        return any(not held.closed or (held.trial != self._told and held.left_s() > 0) for held in self._held.values())
+        return any(not held.closed or (held.trial != self._shared and held.left_s() > 0)
+                   for held in self._held.values())
 
     def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
@@ -240,10 +241,11 @@ class Trials(Manager):
         """Store a trial. A new one drops all others but that of the settings in force: it may yet be refused."""
         with self._lock:
             applied, known = self._cluster.require_heads().applied.digest, held.trial.digest in self._held
-            kept = {key: one for key, one in self._held.items() if known or key == applied} | {held.trial.digest: held}
+            kept = {key: entry for key, entry in self._held.items() if known or key == applied}
+            kept[held.trial.digest] = held
             self._cluster.store.set_trials([
-                json.dumps({**vars(one), "trial": one.trial.to_dict(), "until": vars(one.until)})
-                for one in kept.values()
+                json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
+                for entry in kept.values()
             ])  # fmt: skip
             self._held = kept
 
@@ -255,9 +257,9 @@ class Trials(Manager):
             answer = self._rpc.ask("trial", ASK_TIMEOUT_S, trial=held.trial.to_dict(), left_s=max(held.left_s(), 0.0))
         except ClusterError:
             return None
-        self._told = trial = held.trial
+        self._shared = trial = held.trial
         if answer.get("confirmed") is True and not trial.confirmed:
-            self._told = trial = replace(trial, confirmed=True, confirmed_by=user.cleaned(answer.get("confirmed_by")))
+            self._shared = trial = replace(trial, confirmed=True, confirmed_by=user.cleaned(answer.get("confirmed_by")))
         self._update(trial, on_both=True)
         return answer
 
@@ -272,7 +274,7 @@ class Trials(Manager):
         if trial.digest in heads.lineage:
             return {"ended": True, "reverted": heads.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
-        self._told = trial = self._update(trial, left_s, on_both=True).trial
+        self._shared = trial = self._update(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
@@ -291,7 +293,7 @@ class Trials(Manager):
             self._held = self._held if self._cluster.foreign else {}
             return "not in a cluster"
         for held in self._held.values():
-            if held.left_s() > 0 and held.trial != self._told:
+            if held.left_s() > 0 and held.trial != self._shared:
                 self._tell(held)
         if (due := self._open()) and due.left_s() <= (0 if self._cluster.role() == "active" else -PASSIVE_LAG_S):
             self._expire(due)

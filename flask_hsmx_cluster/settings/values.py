@@ -51,7 +51,7 @@ AnyNetwork = IPv4Network | IPv6Network
 _Reader = Callable[[Any], Any]
 
 #: Upper bound of every number in the settings, because the rules calculate with floats.
-MOST = 2**31
+MAX_INTEGER = 2**31
 #: Marks a field that :func:`write` omits while it has its default. Adding such a field changes no existing digest.
 OMIT_DEFAULT = object()
 #: Marks a field that must be in the data although it has a default.
@@ -88,8 +88,8 @@ def matches(pattern: str) -> Constraint:
 
 
 Text = Annotated[str, printable(128)]
-Integer = Annotated[int, between(-MOST, MOST)]
-Count = Annotated[int, between(0, MOST - 1)]
+Integer = Annotated[int, between(-MAX_INTEGER, MAX_INTEGER)]
+Count = Annotated[int, between(0, MAX_INTEGER - 1)]
 PortNumber = Annotated[int, between(1, 65535)]
 
 

@@ -16,7 +16,7 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
-from flask_hsmx_cluster.notify.manager import MAX_TAKEN, MAX_TOLD
+from flask_hsmx_cluster.notify.manager import MAX_REPORTED, MAX_TAKEN
 from flask_hsmx_cluster.notify.message import Notice
 from flask_hsmx_cluster.peer.rpc import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.pppoe.config import MAX_CONNECTIONS
@@ -229,7 +229,7 @@ class FuzzPair:
             ("incarnations", len(rpc._incarnations), 1),
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
             ("news", len(notifier._taken), MAX_TAKEN),
-            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_TOLD),
+            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED),
             ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
             ("forebears", len(heads.lineage) if heads else 0, MAX_LINEAGE),
         ):

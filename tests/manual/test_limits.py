@@ -59,7 +59,8 @@ KI, MI = 1024, 1024 * 1024
                                f"{probe.STEP_S:.0f} s per step, {looking.ALL_S} s in total, {looking.MEMORY // MI} "),
         ("`/health`", f"every {monitoring.FRESH_S} s"),
         ("Settings revision", f"{revisions.MAX_LINEAGE} ancestors"),
-        ("News", f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_TOLD} alarms, {message.LONGEST} characters "
+        ("News", f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_REPORTED} alarms, "
+         f"{message.LONGEST} characters "
                  f"each, {notify_manager.MAX_TAKEN} ids"),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
         ("Interfaces", f"{checks.MAX_PORTS}, with {checks.MAX_ADDRESSES} addresses"),

@@ -221,9 +221,9 @@ def commit_in_background(side: Side, outcome: list[object]) -> threading.Thread:
     return thread
 
 
-@pytest.mark.parametrize("patience_s", [0, 0.05])
+@pytest.mark.parametrize("timeout_s", [0, 0.05])
 def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
-    following: tuple[Side, Side], patience_s: float
+    following: tuple[Side, Side], timeout_s: float
 ) -> None:
     a, b = following
     a.be_synchronous()
@@ -231,7 +231,7 @@ def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
     outcomes: list[object] = []
     waiting = [commit_in_background(a, outcomes) for _ in range(4)]
     wait_until(lambda: len(rows(a, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) == len(waiting))
-    assert not promotion.demote(a.connection, patience_s)
+    assert not promotion.demote(a.connection, timeout_s)
     for thread in waiting:
         thread.join()
     assert [outcome for outcome in outcomes if not isinstance(outcome, psycopg.OperationalError)] == []

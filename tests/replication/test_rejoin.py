@@ -289,7 +289,7 @@ def test_an_open_transaction_for_too_long_is_said(two: TwoGateways) -> None:
     with two.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         with pytest.raises(DatabaseFailure, match="open for too long"):
-            two.rejoin(two.a, two.b, fork, patience_s=0)
+            two.rejoin(two.a, two.b, fork, timeout_s=0)
     two.rejoin(two.a, two.b, fork)
     assert words(two.a.quarantine()) == [("voucher", "insert", ("101",))]
     together(two)

@@ -242,7 +242,7 @@ class World:
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
         store, heartbeat = NodeStore.open(config), heartbeat or FakeHeartbeat(number)
         hand = FakeHand(heartbeat)
-        service = AgentAPI(config, store, heartbeat, post=self._post, link=self.links.get(name), hand=hand)
+        service = AgentAPI(config, store, heartbeat, post=self._post, replicator=self.links.get(name), setter=hand)
         gateway = Gateway(config, store, heartbeat, hand, service)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)

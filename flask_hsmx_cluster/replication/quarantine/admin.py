@@ -17,7 +17,7 @@ from ...sentence import Sentence
 from ...settings.values import Constraint, Json, between, matches, max_length
 from ...verbs import MAX_ROWS
 from .. import peer_replies
-from ..events import news
+from ..events import events_between
 from ..peer_replies import record
 from .bulk import ACTIONS, BulkActions, BulkJob, event
 from .filter import STATES, VALUES, Filter
@@ -25,7 +25,7 @@ from .label import name_of
 
 #: Interval between requests for the peer's quarantine count, s.
 PEER_INTERVAL_S = 10.0
-NEWS_INTERVAL_S = 1.0
+EVENTS_INTERVAL_S = 1.0
 #: Timeout of a request that involves the peer's database, s.
 PEER_TIMEOUT_S = 20.0
 
@@ -100,7 +100,7 @@ class DataAdmin(Manager):
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
-            Sentence("data: events"): (NEWS_INTERVAL_S, self.record_events),
+            Sentence("data: events"): (EVENTS_INTERVAL_S, self.record_events),
             Sentence("data: other gateway"): (PEER_INTERVAL_S, self.ask_peer),
         }
 
@@ -110,7 +110,7 @@ class DataAdmin(Manager):
         if not seen or not seen.get("following"):
             return Sentence("no report yet")
         before, self._before = self._before, seen
-        found = news(before, seen, self._peer_name()) if before is not None else []
+        found = events_between(before, seen, self._peer_name()) if before is not None else []
         for change in found:
             with user.acting(self._verified_by if change.kind.startswith("verif") else ""):
                 self._cluster.store.record(change.kind, change.severity, change.text, change.evidence)

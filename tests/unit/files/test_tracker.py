@@ -105,7 +105,7 @@ def test_a_large_file_is_told_less_often_but_at_once_when_closed(
 def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
     seen, pulled = Seen(), []
     for now in range(700):
-        seen.told(["a"], now)
+        seen.reported(["a"], now)
         seen.compared({"a": False}, now, "")
         if seen.may_pull("a", now):
             pulled.append(now)

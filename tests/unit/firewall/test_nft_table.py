@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.firewall.nft_table import PacketTable
+from flask_hsmx_cluster.firewall.nft_table import NftTable
 from flask_hsmx_cluster.firewall.rules import TABLE, services
 from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.linux.nftables import ToolFailed
@@ -53,11 +53,11 @@ def events() -> list[str]:
 
 
 @pytest.fixture
-def table(kernel: Kernel, events: list[str]) -> PacketTable:
-    return PacketTable(True, lambda kind, *_: events.append(kind), kernel)
+def table(kernel: Kernel, events: list[str]) -> NftTable:
+    return NftTable(True, lambda kind, *_: events.append(kind), kernel)
 
 
-def test_it_is_set_once_and_removed_with_the_other_gateway(table: PacketTable, kernel: Kernel) -> None:
+def test_it_is_set_once_and_removed_with_the_other_gateway(table: NftTable, kernel: Kernel) -> None:
     assert table.keep(SERVICES, []) == "removed" and kernel.commits == 0
     assert table.keep(SERVICES, [PEER]) == "set" and "ip saddr { 10.9.0.2 } accept" in kernel.body
     assert table.kept and table.keep(SERVICES, [PEER]) == "in place" and kernel.commits == 1
@@ -67,7 +67,7 @@ def test_it_is_set_once_and_removed_with_the_other_gateway(table: PacketTable, k
 
 
 def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
-    table: PacketTable, kernel: Kernel, events: list[str]
+    table: NftTable, kernel: Kernel, events: list[str]
 ) -> None:
     table.keep(SERVICES, [PEER])
     whole = kernel.body
@@ -79,11 +79,11 @@ def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
 
 def test_one_that_a_former_configuration_left_is_removed(kernel: Kernel) -> None:
     kernel.body = "left behind"
-    assert PacketTable(False, lambda *_: None, kernel).keep(SERVICES, [PEER]) == "switched off"
+    assert NftTable(False, lambda *_: None, kernel).keep(SERVICES, [PEER]) == "switched off"
     assert kernel.body == ""
 
 
-def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: PacketTable, kernel: Kernel) -> None:
+def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kernel: Kernel) -> None:
     kernel.refuses = "nft is not installed."
     assert table.keep(SERVICES, [PEER]) == "waits: nft is not installed." and not table.kept
     ((key, severity, text, remedy),) = table.alarms()
@@ -93,7 +93,7 @@ def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: PacketTable, k
 
 
 def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
-    table: PacketTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
+    table: NftTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table.expect(["10.7.0.2", "fe80::1%lan0", "no address", 7, None, {}])
     table.expect({"not": "a list"})
@@ -104,7 +104,7 @@ def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
     assert "{ 10.9.0.2 }" in kernel.body
 
 
-def test_however_many_addresses_are_told_few_are_kept(table: PacketTable, kernel: Kernel) -> None:
+def test_however_many_addresses_are_told_few_are_kept(table: NftTable, kernel: Kernel) -> None:
     for number in range(200):
         table.expect([f"10.7.{number}.{host}" for host in range(200)])
     table.keep(SERVICES, [PEER])
@@ -121,7 +121,7 @@ def kernels(world: World) -> dict[str, Kernel]:
     for name, gateway in world.gateways.items():
         cluster = gateway.service._cluster
         found[name] = Kernel()
-        cluster.table = PacketTable(True, gateway.store.record, found[name])
+        cluster.table = NftTable(True, gateway.store.record, found[name])
         cluster.keep_table()
     return found
 

@@ -85,10 +85,10 @@ def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
 
 def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
     memory = StateFile.load(str(tmp_path))
-    memory.voices["night"] = TargetState(waiting=[ALARM])
-    memory.voices["night"].try_later((ALARM,), MAIL.recipients, "", 0.0)
+    memory.targets["night"] = TargetState(waiting=[ALARM])
+    memory.targets["night"].try_later((ALARM,), MAIL.recipients, "", 0.0)
     memory.save()
-    state = StateFile.load(str(tmp_path)).voices["night"]
+    state = StateFile.load(str(tmp_path)).targets["night"]
     assert IN_GERMAN in body(*state.waiting) and IN_GERMAN in body(*state.put_off[0].news)
 
 

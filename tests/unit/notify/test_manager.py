@@ -263,7 +263,7 @@ def test_what_has_arrived_just_before_a_stop_is_not_kept(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(6) == ["A: raised disk"]
     pair.notifiers["A"].stop()
-    assert not state.StateFile.load(str(pair.world.root / "A")).voices["noc"].waiting
+    assert not state.StateFile.load(str(pair.world.root / "A")).targets["noc"].waiting
 
 
 def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
@@ -293,7 +293,7 @@ def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
 def test_a_broken_file_costs_a_repetition_and_no_more(world: World, content: str) -> None:
     path = world.root / "A" / state.FILE_NAME
     path.write_text(content)
-    assert state.StateFile.load(str(world.root / "A")).voices == {}
+    assert state.StateFile.load(str(world.root / "A")).targets == {}
 
 
 def test_which_alarms_are_one_on_both_gateways() -> None:

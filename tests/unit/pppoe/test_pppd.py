@@ -173,7 +173,7 @@ def test_secrets_are_in_a_file_of_ours_alone_until_it_has_read_them(tmp_path: Pa
     assert (tmp_path / "mode").read_text() == "600\n" and 'password "geheim"' in (tmp_path / "seen").read_text()
     assert GOOD.password not in (tmp_path / "told").read_text()
     assert not list(tmp_path.glob("*.options"))
-    assert run.told.wrong_password and run.code == 19
+    assert run.log.wrong_password and run.code == 19
 
 
 def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_path: Path) -> None:
@@ -202,10 +202,10 @@ def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, mon
 
     monkeypatch.setattr(pppd.os, "read", read)
     try:
-        assert run.read() and not run.told.fault and run.told.session == 29
+        assert run.read() and not run.log.fault and run.log.session == 29
     finally:
         monkeypatch.undo()
-        run.told.session = 0
+        run.log.session = 0
         run.kill()
         finish(run)
 
@@ -228,21 +228,21 @@ def test_the_provider_is_told_of_an_end_that_pppd_kept_to_itself(
     run.start()
     finish(run)
     run.kill()
-    assert sent == [("lo", run.told.own_mac, "02:aa:bb:cc:dd:ee", 7)]
+    assert sent == [("lo", run.log.own_mac, "02:aa:bb:cc:dd:ee", 7)]
 
 
 def test_no_pppd_is_said_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
     run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
     run.start()  # setpriv is there, and says that pppd is not
     finish(run)
-    assert run.told.fault and not list(tmp_path.glob("*.options"))
+    assert run.log.fault and not list(tmp_path.glob("*.options"))
 
 
 def test_what_an_earlier_process_left_is_ended(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
     run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
     run.start()
-    while not run.told.session:
+    while not run.log.session:
         assert run.read()
         select.select([run], [], [], 5)
     pppd.end_orphans(tmp_path)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication.events import DataEvent, news
+from flask_hsmx_cluster.replication.events import DataEvent, events_between
 
 IDLE = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
 QUIET = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
@@ -20,8 +20,8 @@ def look(following: Any = None, quarantined: int = 0, verify: Any = None, kept_l
 
 
 def between(before: dict[str, Any], now: dict[str, Any]) -> list[DataEvent]:
-    assert news(now, now, "gw-b") == [], "what stays as it is is told once"
-    return news(before, now, "gw-b")
+    assert events_between(now, now, "gw-b") == [], "what stays as it is is told once"
+    return events_between(before, now, "gw-b")
 
 
 def kinds(before: dict[str, Any], now: dict[str, Any]) -> list[str]:

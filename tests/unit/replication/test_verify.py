@@ -6,7 +6,7 @@ import json
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.replication import verify
-from flask_hsmx_cluster.replication.events import news
+from flask_hsmx_cluster.replication.events import events_between
 from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
 
 
@@ -18,7 +18,7 @@ def test_what_differs_in_many_tables_fits_into_a_message() -> None:
     assert told["tables"][0]["differing"][0][0].startswith("0000") and len(told["tables"][0]["differing"]) > 5
     looks = [{"following": {"error": ""} | dict.fromkeys(("under_way", "total"), 0), "verify": each}
              for each in ({}, {"ended_at": "2030", "result": told})]
-    (found,) = news(looks[0], looks[1], "gw-b")
+    (found,) = events_between(looks[0], looks[1], "gw-b")
     assert len(found.evidence) == 21 and found.evidence[-1] == "More tables: 280"
     assert found.evidence[-2] == "public.t19: rows that differ: 1,000" and sum(map(len, found.evidence)) < 10_000
     assert all(table["differing_rows"] == 1000 and not table["equal"] for table in told["tables"])

@@ -357,5 +357,5 @@ def test_a_log_without_end_keeps_nobody_waiting(tmp_path: Path) -> None:
     run = Pppd(Connection("fibre", "lo", "hotel", "geheim"), str(program), tmp_path)
     run.start()
     assert within(60, lambda: not run.read())
-    assert run.told.fault == "pppd was killed because it flooded its log." and run.code is not None
+    assert run.log.fault == "pppd was killed because it flooded its log." and run.code is not None
     assert len(run._rest) <= pppd.LONGEST_LOG_LINE
