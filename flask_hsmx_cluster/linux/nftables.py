@@ -11,6 +11,7 @@ from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..sentence import Sentence
+from ..settings.values import Address
 
 #: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
 _TIMEOUT_S = 5.0
@@ -19,7 +20,6 @@ _PACKAGES = {"nft": "nftables", "ip": "iproute2"}
 #: Lifetime of a permanent address.
 _FOREVER = 2**32 - 1
 _PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
-Address = IPv4Address | IPv6Address
 
 
 class ToolFailed(ClusterError):

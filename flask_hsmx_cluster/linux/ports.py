@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property
-from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_interface
+from ipaddress import IPv4Network, IPv6Network, ip_interface
 from pathlib import Path
 from typing import Any
 
 from ..errors import NetworkError, cause_of
 from ..sentence import Sentence
+from ..settings.values import Interface
 from .netlink import RequestSocket, carrier_of
 
-Interface = IPv4Interface | IPv6Interface
 _IFF_LOOPBACK = 0x8
 
 

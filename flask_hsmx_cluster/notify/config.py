@@ -76,13 +76,6 @@ class Target:
         return read(cls, row)
 
 
-def masked(settings: Mapping[str, Any]) -> Json:
-    """Return settings in dict form as they may be shown: without passwords."""
-    if KEY not in settings:
-        return dict(settings)
-    return {**settings, KEY: [{**row, "password": ""} for row in settings[KEY]]}
-
-
 def shown_address(row: Mapping[str, Any]) -> str:
     """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
     address = str(row["address"])

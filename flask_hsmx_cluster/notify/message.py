@@ -8,11 +8,11 @@ from typing import Any
 from uuid import uuid4
 
 from ..sentence import Sentence, joined, restored, with_keys
+from .config import SEVERITIES
 
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
 #: be notified. ``event``: a recorded event. ``test``: an operator's test.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
-SEVERITIES = ("info", "warning", "critical")
 #: Longest text of a notice, characters.
 LONGEST = 600
 #: Longest subject, characters.

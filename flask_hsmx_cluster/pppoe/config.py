@@ -70,13 +70,6 @@ class Connection:
         return found
 
 
-def masked(settings: Mapping[str, Any]) -> Json:
-    """Return settings in dict form as they may be shown: without passwords."""
-    if KEY not in settings:
-        return dict(settings)
-    return {**settings, KEY: [{**row, "password": ""} for row in settings[KEY]]}
-
-
 def filled(settings: Mapping[str, Any], present: tuple[Connection, ...]) -> Json:
     """Return settings in dict form where the passwords that are left empty are the stored ones.
 

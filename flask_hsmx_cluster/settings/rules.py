@@ -388,7 +388,8 @@ def _check_on_link(
 
 def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return settings in dict form as they may be shown: without passwords."""
-    return notify_config.masked(pppoe_config.masked(settings))
+    keys = (key for key in (pppoe_config.KEY, notify_config.KEY) if key in settings)
+    return {**settings, **{key: [{**row, "password": ""} for row in settings[key]] for key in keys}}
 
 
 def filled(settings: Mapping[str, Any], present: Settings | None) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from ...extension import state as extension
 from ...sentence import Sentence
 from ...text import status as words
 from ...translate import gettext as _
+from ...verbs import MAX_ROWS
 from ...web import forms
 from ...web.access import needs
 from ...web.form_fields import required
@@ -21,8 +22,6 @@ from ...web.page import Answer, call, demand, json_error, page, show_message
 from . import text as quarantine_words
 from .filter import Filter
 
-#: Rows asked for at once by an export; the agent gives fewer where they are long.
-EXPORT_ROWS = 200
 _TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 #: Example rows on the confirmation page of a bulk action.
 NAMED = 5
@@ -200,7 +199,7 @@ def exported(form: str) -> Response:
     """
     if form not in _TYPES:
         raise RequestRefused(_("The export format must be csv or json."))
-    lines = quarantine_words.export(call, _clipped_filter(request.args, limit=EXPORT_ROWS), form)
+    lines = quarantine_words.export(call, _clipped_filter(request.args, limit=MAX_ROWS), form)
     response = Response(stream_with_context(lines), content_type=_TYPES[form])
     response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{form}"'
     response.headers["Cache-Control"] = "no-store"

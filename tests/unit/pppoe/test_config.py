@@ -18,6 +18,7 @@ from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.settings.rules import masked
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
@@ -85,14 +86,14 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
 
 
 def test_no_password_is_in_what_people_see() -> None:
-    shown = config.masked(to_dict(FULL))
+    shown = masked(to_dict(FULL))
     assert [row["password"] for row in shown["pppoe"]] == ["", ""]
     assert SECRET not in repr(FULL) and SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
     assert any("hotel@provider.example" in text for text in differences.lines(shown).values())
 
 
 def test_an_empty_password_stands_for_the_stored_one() -> None:
-    shown = config.masked(to_dict(FULL))
+    shown = masked(to_dict(FULL))
     assert from_dict(config.filled(shown, FULL.pppoe)) == FULL
     shown["pppoe"][0]["port"] = "sync0"
     assert config.filled(shown, FULL.pppoe)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
