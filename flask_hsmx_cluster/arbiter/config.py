@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Self
 from urllib.parse import urlsplit
 
-from ..errors import ConfigError, cause_of
-from ..settings.values import read, write
+from ..settings.values import JsonConfig
 
 #: Maximum number of etcd endpoints.
 MOST_ENDPOINTS = 9
 
 
 @dataclass(frozen=True)
-class ArbiterConfig:
+class ArbiterConfig(JsonConfig):
     """An etcd, and how it is reached from this gateway.
 
     :param endpoints: ``https://ADDRESS:PORT`` of its members.
@@ -24,6 +21,8 @@ class ArbiterConfig:
     :param certificate: file with this gateway's certificate, PEM; ``key``: with the key to it.
     :param required: prefer an outage to two active gateways.
     """
+
+    UNREADABLE = "The arbiter's configuration is invalid"
 
     refuses_unknown_keys = True
 
@@ -33,22 +32,9 @@ class ArbiterConfig:
     key: str
     required: bool = False
 
-    def to_json(self) -> str:
-        return json.dumps(write(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> Self:
-        """Parse the output of :meth:`to_json`.
-
-        :raises ConfigError: it is malformed.
-        """
-        try:
-            config = read(cls, json.loads(text))
-            for endpoint in config.endpoints:
-                address_of(endpoint)
-            return config
-        except (ValueError, TypeError) as error:
-            raise ConfigError(f"The arbiter's configuration is invalid: {cause_of(error):.100}") from None
+    def _validate(self) -> None:
+        for endpoint in self.endpoints:
+            address_of(endpoint)
 
 
 def address_of(endpoint: str) -> tuple[str, int]:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
-from typing import Annotated, Literal, Self
+from typing import Annotated, Literal
 
-from ..errors import ConfigError, cause_of
-from ..settings.values import REQUIRED, Json, read, write
+from ..errors import ConfigError
+from ..settings.values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
@@ -143,7 +142,7 @@ class Tree:
 
 
 @dataclass(frozen=True)
-class Files:
+class Files(JsonConfig):
     """The firmware's configuration of file synchronisation.
 
     :param ssh_port: TCP port of the system's sshd on both gateways.
@@ -151,6 +150,8 @@ class Files:
     :param rsync_port: TCP port of the rsync daemon, where one gateway's firmware is older than 5.2.03.
     :param every_s: between two full passes, s.
     """
+
+    UNREADABLE = "The declared directories cannot be read"
 
     refuses_unknown_keys = True
 
@@ -162,20 +163,6 @@ class Files:
 
     def __post_init__(self) -> None:
         check_together(self.trees)
-
-    def to_json(self) -> str:
-        return json.dumps(write(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> Self:
-        """Parse the output of :meth:`to_json`.
-
-        :raises ConfigError: it is malformed.
-        """
-        try:
-            return read(cls, json.loads(text))
-        except (ValueError, TypeError) as error:
-            raise ConfigError(f"The declared directories cannot be read: {cause_of(error):.100}") from None
 
 
 def tree_from(data: object) -> Tree:

@@ -5,16 +5,15 @@ The same on both gateways: they run the same firmware.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
 from ipaddress import ip_address
-from typing import Annotated, Any, Self, TypeVar
+from typing import Annotated, Any, TypeVar
 
-from ..errors import ConfigError, cause_of
-from ..settings.values import REQUIRED, Json, read, write
+from ..errors import ConfigError
+from ..settings.values import REQUIRED, Json, JsonConfig
 
 #: When a hook is called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
@@ -218,11 +217,13 @@ class GuestCheck:
 
 
 @dataclass(frozen=True)
-class ServicesConfig:
+class ServicesConfig(JsonConfig):
     """All services, hooks and checks of the firmware.
 
     :param runner: the command that loads the app and calls its callables; empty if there are none.
     """
+
+    UNREADABLE = "The declared services, hooks and checks cannot be read"
 
     services: Annotated[tuple[Service, ...], REQUIRED] = ()
     hooks: Annotated[tuple[Hook, ...], REQUIRED] = ()
@@ -243,22 +244,6 @@ class ServicesConfig:
 
     def __bool__(self) -> bool:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
-
-    def to_json(self) -> str:
-        return json.dumps(write(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> Self:
-        """Parse the output of :meth:`to_json`.
-
-        :raises ConfigError: it is malformed.
-        """
-        try:
-            return read(cls, json.loads(text))
-        except (ValueError, TypeError) as error:
-            raise ConfigError(
-                f"The declared services, hooks and checks cannot be read: {cause_of(error):.100}",
-            ) from None
 
 
 def service_from(data: object) -> Service:

@@ -10,6 +10,7 @@ Unknown keys are dropped, because a newer peer may send more. A dataclass can se
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, dataclass, fields
@@ -35,6 +36,7 @@ from typing import (
     Any,
     Literal,
     NotRequired,
+    Self,
     TypeVar,
     get_args,
     get_origin,
@@ -42,6 +44,8 @@ from typing import (
     is_typeddict,
     overload,
 )
+
+from ..errors import ConfigError, cause_of
 
 T = TypeVar("T")
 Json = dict[str, Any]
@@ -124,6 +128,32 @@ def write(value: Any) -> Any:
     if isinstance(value, Mapping):
         return {key: write(item) for key, item in value.items()}
     return value.hex() if isinstance(value, bytes) else [write(item) for item in value]
+
+
+class JsonConfig:
+    """The base of a dataclass that the agent gets as JSON text."""
+
+    #: The start of the error message for malformed text.
+    UNREADABLE = "The configuration cannot be read"
+
+    def to_json(self) -> str:
+        return json.dumps(write(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Self:
+        """Parse the output of :meth:`to_json`.
+
+        :raises ConfigError: it is malformed.
+        """
+        try:
+            config = read(cls, json.loads(text))
+            config._validate()
+        except (ValueError, TypeError) as error:
+            raise ConfigError(f"{cls.UNREADABLE}: {cause_of(error):.100}") from None
+        return config
+
+    def _validate(self) -> None:
+        """Raise :class:`ValueError` for a fault that the type hints cannot express."""
 
 
 @cache
