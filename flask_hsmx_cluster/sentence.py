@@ -51,6 +51,11 @@ def joined(parts: Iterable[str], separator: str = " ") -> Sentence:
     return Sentence(separator.replace("%", "%%").join(f"%({name})s" for name in values), **values)
 
 
+def printable_only(text: str, replacement: str = "") -> str:
+    """Return untrusted text with each unprintable character replaced or dropped. A sentence loses its key."""
+    return "".join(char if char.isprintable() else replacement for char in text)
+
+
 def keys_in(data: object) -> dict[str, Any]:
     """Return the key and the values of each sentence in JSON-like data, by its English text."""
     keys, waiting = {}, [data]

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from .sentence import printable_only
+
 #: Longer names are cut, characters: a name must never be the reason why a failover is refused.
 MAX_NAME = 64
 
@@ -38,4 +40,4 @@ def cleaned(name: object) -> str:
     """Return a name as one bounded line of printable text; empty if it is not text."""
     if not isinstance(name, str):
         return ""
-    return "".join(character if character.isprintable() else " " for character in name[:MAX_NAME]).strip()
+    return printable_only(name[:MAX_NAME], " ").strip()

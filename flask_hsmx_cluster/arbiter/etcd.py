@@ -18,7 +18,7 @@ from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..http_tls import handshake_failure, read_body
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 from .config import ArbiterConfig, address_of
 
 #: Timeout for each of connect, handshake and reply, per member.
@@ -281,4 +281,4 @@ def _error_text(error: OSError) -> str:
 
 
 def _clean(text: str) -> str:
-    return "".join(char if char.isprintable() else " " for char in text)[:120]
+    return printable_only(text, " ")[:120]

@@ -20,7 +20,7 @@ from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 from . import dry_run
 from .config import STAGING, TEMPORARY, Tree
 from .rsync import Source, pull
@@ -467,7 +467,7 @@ def _split(descriptor: int) -> Iterator[str]:
 
 def _error_text(message: bytes) -> str:
     lines = [line for line in message.decode(errors="replace").splitlines() if line.strip()]
-    return "".join(filter(str.isprintable, "; ".join(lines)))[:400]
+    return printable_only("; ".join(lines))[:400]
 
 
 def _length(path: str) -> int:

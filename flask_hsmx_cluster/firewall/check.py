@@ -8,7 +8,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summariz
 from typing import Any
 
 from ..errors import ConfigError, Finding
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
@@ -94,7 +94,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
-            note = "".join(char for char in str(rule.get("note") or "")[:64] if char.isprintable())
+            note = _printable(str(rule.get("note") or ""))
             where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
@@ -230,4 +230,4 @@ def _items(data: Any, key: str) -> list[Any]:
 
 
 def _printable(text: str) -> str:
-    return "".join(char for char in text[:64] if char.isprintable())
+    return printable_only(text[:64])

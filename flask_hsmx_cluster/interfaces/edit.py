@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 
 from ..errors import ClusterError, RequestRefused
+from ..sentence import printable_only
 from ..settings import fields
 from ..settings.addressing import PORT_NAME, Port
 from ..settings.values import Json
@@ -210,7 +211,7 @@ def _why_not(name: str, same: Sequence[Port], links: Sequence[str]) -> str:
 def _only_there(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
-    shown = "".join(sign if sign.isprintable() else "\N{REPLACEMENT CHARACTER}" for sign in name[:NAME_SHOWN])
+    shown = printable_only(name[:NAME_SHOWN], "\N{REPLACEMENT CHARACTER}")
     return _("“%(name)s” on the other gateway is not a valid interface name.",
              name=shown + ("…" if len(name) > NAME_SHOWN else ""))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import NetworkError, cause_of
-from ..sentence import Sentence
+from ..sentence import Sentence, printable_only
 from ..settings.values import Interface
 from .netlink import RequestSocket, carrier_of
 
@@ -96,7 +96,7 @@ def read_ports(requests: RequestSocket) -> list[Port]:
 def _printable(name: str | bytes) -> str:
     """Make an interface name printable; Linux allows almost any bytes. An altered name is invalid in settings."""
     text = name.decode(errors="replace") if isinstance(name, bytes) else name
-    return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
+    return printable_only(text, "\N{REPLACEMENT CHARACTER}")
 
 
 #: Sysctls of a port that carries a shared address.

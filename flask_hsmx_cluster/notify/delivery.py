@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from ..errors import ClusterError, cause_of
 from ..http_tls import OLD_TLS_VERSION, handshake_failure
-from ..sentence import Sentence
+from ..sentence import Sentence, printable_only
 from ..settings.redaction import without
 
 
@@ -92,7 +92,7 @@ def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
     """
     text = without(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
-    text = " ".join("".join(char if char.isprintable() else " " for char in text[: 4 * MAX_ANSWER]).split())
+    text = " ".join(printable_only(text[: 4 * MAX_ANSWER], " ").split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
     return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 from uuid import uuid4
 
-from ..sentence import Sentence, joined, restored, with_keys
+from ..sentence import Sentence, joined, printable_only, restored, with_keys
 from .config import SEVERITIES
 
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
@@ -82,7 +82,7 @@ def clean(value: object) -> str:
         raise TypeError("no text")
     if len(value) <= LONGEST and value.isprintable():
         return value  # a sentence keeps its key
-    return "".join(sign if sign.isprintable() else " " for sign in value[:LONGEST])
+    return printable_only(value[:LONGEST], " ")
 
 
 def at_least(severity: str, least: str) -> bool:

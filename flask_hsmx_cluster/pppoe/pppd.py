@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..errors import ConfigError, cause_of
-from ..sentence import Sentence
+from ..sentence import Sentence, printable_only
 from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
@@ -136,7 +136,7 @@ class PppdLog:
         self.ended_properly = True
 
     def _on_error(self, why: str) -> None:
-        words = "".join(sign for sign in why if sign.isprintable())[:80]
+        words = printable_only(why)[:80]
         self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=words)
 
 

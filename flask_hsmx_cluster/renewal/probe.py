@@ -14,7 +14,7 @@ from cryptography.x509.oid import ExtensionOID, NameOID
 
 from ..errors import ClusterError, cause_of
 from ..http_tls import handshake_failure
-from ..sentence import Sentence
+from ..sentence import Sentence, printable_only
 from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
 
 #: Timeout of each socket operation.
@@ -86,4 +86,4 @@ def _names(found: x509.Certificate) -> tuple[str, ...]:
 
 
 def _clean(text: str) -> str:
-    return "".join(char if char.isprintable() else " " for char in text)[:MAX_CHARACTERS]
+    return printable_only(text, " ")[:MAX_CHARACTERS]

@@ -20,7 +20,7 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ..errors import ClusterError, RequestRefused
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 from .names import AGENT_ROLE
 
 _CONFLICT: Final = "duplicate key|conflict detected|conflicting key"
@@ -110,7 +110,7 @@ sync -- "$(dirname -- "$target")"
 def with_table(reason: str, table: str) -> str:
     """Return PostgreSQL's message as one line that names the table."""
     text = reason[:300] + (f" (table {table})" if table not in reason else "")
-    return "".join(filter(str.isprintable, text)).strip()
+    return printable_only(text).strip()
 
 
 def remedy_for(failure: str) -> str:

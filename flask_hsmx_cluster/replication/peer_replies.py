@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Annotated, Any, NotRequired, TypedDict
 
 from ..errors import RequestRefused
-from ..sentence import Sentence
+from ..sentence import Sentence, printable_only
 from ..settings import values
 from ..settings.values import Constraint, Integer, Json, PortNumber, matches, max_length, printable
 from .scope import MAX_TABLES
@@ -98,7 +98,7 @@ def alarm(reply: Any) -> dict[str, str]:
 
 
 def _printable(value: Any) -> str:
-    clean = "".join(filter(str.isprintable, str(value)[:600]))
+    clean = printable_only(str(value)[:600])
     return value if value == clean else clean  # an unchanged Sentence stays translatable
 
 

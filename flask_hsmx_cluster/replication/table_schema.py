@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 from ..errors import Finding
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
@@ -78,7 +78,7 @@ def one_line(text: str) -> str:
     """Return a text that fits into a layout. A long or multi-line text is cut, and gets a digest as suffix."""
     if len(text) <= _MAX_TEXT and text.isprintable():
         return text
-    return f"{''.join(char if char.isprintable() else ' ' for char in text[:200])}… {digest(text)}"
+    return f"{printable_only(text[:200], ' ')}… {digest(text)}"
 
 
 def differences(

@@ -17,7 +17,7 @@ from ..alarms import Alarm
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
-from ..sentence import Sentence, joined, restored
+from ..sentence import Sentence, joined, printable_only, restored
 from .config import RUNNER_FD, Argv, Hook, stated_hook
 from .participant import Transition
 from .subprocesses import CommandFailed, Program, end, end_left_behind
@@ -195,7 +195,7 @@ def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
         return
     _UNREADABLE.over()
     if asked is not None:
-        asked.set_result((error if error.isprintable() else "".join(filter(str.isprintable, error)))[:300])
+        asked.set_result((error if error.isprintable() else printable_only(error))[:300])
 
 
 @dataclass

@@ -17,7 +17,7 @@ from pathlib import Path
 from ..errors import ClusterError, cause_of
 from ..linux import file_io
 from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined
+from ..sentence import Sentence, joined, printable_only
 
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
@@ -111,7 +111,7 @@ class Program:
                 output.seek(0)
                 text = output.read(MAX_OUTPUT).rstrip(b"\0")[-4 * MAX_SAID :].decode(errors="replace").strip()
             line = text.splitlines()[-1] if text else ""
-            self._said = "".join(filter(str.isprintable, line))[-MAX_SAID:].rstrip(".")
+            self._said = printable_only(line)[-MAX_SAID:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to it and all in its session, while it runs itself."""
