@@ -15,6 +15,7 @@ from .firewall.rules import MOST_PEERS
 from .history.config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 from .rehearsal.sheet import SHEET_ID
 from .rehearsal.window import DAYS, MAX_ZONE, TIME_OF_DAY
+from .replication.quarantine.filter import ROW_STATES, VALUES
 from .settings.model import CONFIRM_WITHIN_S
 
 #: A JSON Schema.
@@ -120,7 +121,7 @@ _IDS = array(_ID, 1, 1000)
 _NODE = text(32).optional(description="A gateway's id; empty: this one.")
 _TABLE = text(200).optional(description="schema.table; empty: all.")
 _BATCH = matching("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$").optional(description="Of one resync; empty: all.")
-_STATE = choice("", "kept", "reapplied", "discarded").optional()
+_STATE = choice("", *ROW_STATES).optional()
 _ROW_LIMIT = integer(1, MAX_ROWS).optional(default=50)
 ROW_FILTER = {"node": _NODE, "table": _TABLE, "batch": _BATCH, "state": _STATE}
 # An empty name passes here: the agent refuses it with a better message.
@@ -229,7 +230,7 @@ VERBS: dict[str, Verb] = {verb.name: verb for verb in (
     Verb("quarantine_row", VIEW, 30, "GET data/quarantine/{row_id}", "One quarantined change",
          {"row_id": _ID, "node": _NODE}, query={"node": _NODE}, own_view=True, patient=True),
     Verb("quarantine_value", VIEW, 30,
-         arguments={"row_id": _ID, "which": choice("key", "new_row", "old_row"), "column": text(200),
+         arguments={"row_id": _ID, "which": choice(*VALUES), "column": text(200),
                     "offset": integer(0, 2**40).optional(), "node": _NODE}, patient=True),
     Verb("discard", ADMINISTER, 30, "POST data/quarantine/discard", "Discard quarantined changes",
          {"ids": _IDS, "node": _NODE}, patient=True, signal=("quarantine_discarded", "discarded", "node")),

@@ -8,7 +8,6 @@ from typing import Any
 
 from ..alarms import AlarmRegistry
 from ..arbiter.manager import ArbiterManager
-from ..control import MAX_MAINTENANCE_S
 from ..errors import ClusterError
 from ..files.manager import FilesManager
 from ..firewall.manager import FirewallManager
@@ -39,6 +38,7 @@ from ..services.manager import ServicesManager
 from ..settings.manager import SettingsManager
 from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
+from ..verbs import MAX_MAINTENANCE_S
 from .active_gateway import ActiveGateway
 from .cluster import Cluster
 from .config import AgentConfig

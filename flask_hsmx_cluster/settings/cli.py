@@ -17,6 +17,7 @@ from ..cli.base import (
     cluster,
     command,
     in_force,
+    int_range,
     print_differences,
     print_json,
     print_saved,
@@ -26,9 +27,8 @@ from ..cli.base import (
     say,
 )
 from ..errors import ChecksFailed, Finding
-from ..verbs import VERBS
+from ..verbs import CONFIRM_TIME, VERBS
 from . import differences, fields, parsing
-from .model import CONFIRM_WITHIN_S
 from .values import Json
 
 
@@ -61,7 +61,7 @@ def list_entries(
 
 
 confirm_option = click.option(
-    "--confirm-within", type=Time("s", click.IntRange(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2])),
+    "--confirm-within", type=Time("s", int_range(CONFIRM_TIME)),
     help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
 )
 
@@ -137,7 +137,8 @@ def revert(as_json: bool) -> None:
 
 
 @_subcommand
-@click.option("--before", type=click.IntRange(1, 2**31), metavar="REVISION", help="List older revisions than this.")
+@click.option("--before", type=int_range(VERBS["revisions"].arguments["before"]), metavar="REVISION",
+              help="List older revisions than this.")
 def revisions(before: int | None, as_json: bool) -> None:
     """List the latest revisions and their changes."""
     found = call("revisions", **({"before": before} if before else {}))
@@ -153,7 +154,7 @@ def revisions(before: int | None, as_json: bool) -> None:
 
 
 @_subcommand
-@click.argument("revision", type=click.IntRange(1, 2**31))
+@click.argument("revision", type=int_range(VERBS["restore_revision"].arguments["revision"]))
 @_how_to_save
 def restore(revision: int, confirm_within: int | None, dry_run: bool, as_json: bool) -> None:
     """Go back to a revision, as a new revision."""

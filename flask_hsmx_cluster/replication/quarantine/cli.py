@@ -9,18 +9,20 @@ from typing import Any
 
 import click
 
-from ...cli.base import Function, call, command, print_json, say
+from ...cli.base import Function, call, command, int_range, print_json, say
 from ...errors import DataConflict, RequestRefused
 from ...settings.values import Json
 from ...translate import format_time
+from ...verbs import VERBS
 from ..cli import database
 from . import text as quarantine_words
-from .filter import Filter
+from .filter import ROW_STATES, Filter
 
 #: Polling interval for a comparison, s.
 VERIFY_LOOK_INTERVAL_S = 0.5
 #: Polling interval for a bulk job, s.
 LOOK_INTERVAL_S = 0.5
+_ROW_ID = int_range(VERBS["quarantine_row"].arguments["row_id"])
 
 
 @command
@@ -71,10 +73,11 @@ def node_of(name: str) -> str:
 
 
 @partial(command, group=database)
-@click.option("--after", type=click.IntRange(min=0), default=0, help="Start after the change with this id.")
+@click.option("--after", type=int_range(VERBS["quarantine"].arguments["after"]), default=0,
+              help="Start after the change with this id.")
 @click.option("--table", default="", help="Only changes to this table.")
-@click.option("--state", type=click.Choice(["kept", "reapplied", "discarded", "all"]), default="kept")
-@click.option("--row", type=click.IntRange(min=1), help="Show the change with this id, with its values.")
+@click.option("--state", type=click.Choice([*ROW_STATES, "all"]), default="kept")
+@click.option("--row", type=_ROW_ID, help="Show the change with this id, with its values.")
 @click.option("--resync", "--rejoin", "rejoin", default="", metavar="BATCH", help="Only the changes of one resync.")
 @click.option("--export", type=click.Choice(["csv", "json"]), help="Print all changes in this format.")
 @on_gateway
@@ -134,7 +137,7 @@ def _many(function: Function) -> Function:
 
 
 @partial(command, group=database)
-@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@click.argument("row_ids", type=_ROW_ID, nargs=-1)
 @click.option("--overwrite", is_flag=True, help="Overwrite a row that has changed since. For a single change only.")
 @_many
 @on_gateway
@@ -160,7 +163,7 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, as_json: bool,
 
 
 @partial(command, group=database)
-@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@click.argument("row_ids", type=_ROW_ID, nargs=-1)
 @_many
 @on_gateway
 def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:
@@ -178,7 +181,7 @@ def discard(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> 
 
 
 @partial(command, group=database)
-@click.argument("row_ids", type=click.IntRange(min=1), nargs=-1)
+@click.argument("row_ids", type=_ROW_ID, nargs=-1)
 @_many
 @on_gateway
 def restore(row_ids: tuple[int, ...], name: str, as_json: bool, **many: Any) -> None:

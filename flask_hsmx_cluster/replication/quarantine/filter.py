@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal, get_args
 
-STATES = ("kept", "reapplied", "discarded", "")
+State = Literal["kept", "reapplied", "discarded"]
+ROW_STATES: tuple[str, ...] = get_args(State)
+#: The states that a filter accepts; "" matches all.
+STATES = (*ROW_STATES, "")
 #: The fields of a quarantined row that hold column values.
 VALUES = ("key", "new_row", "old_row")
 #: The ``note`` of a row is stored and compared, so these texts never change. The peer changed the row too:

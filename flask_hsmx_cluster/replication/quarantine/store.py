@@ -43,10 +43,9 @@ from ..pgoutput import (
 from ..row_sql import Key
 from ..scope import Scope
 from . import label
-from .filter import FOUND_BY_COMPARISON, VALUES, Filter
+from .filter import FOUND_BY_COMPARISON, VALUES, Filter, State
 
 Operation = Literal["insert", "update", "delete", "truncate"]
-State = Literal["kept", "reapplied", "discarded"]
 #: Values by column, as text; a column that a change left as it was may be missing.
 Values = dict[str, str | None]
 

@@ -16,8 +16,8 @@ from ..connections import Connection, DatabaseFailure, failures, fetch_one
 from ..names import SCHEMA
 from ..scope import Scope
 from . import archived_copies, reapply, store
-from .filter import VALUES, Filter
-from .store import QuarantinedRow, State
+from .filter import VALUES, Filter, State
+from .store import QuarantinedRow
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
 PAGE_BYTES: Final = 120_000
