@@ -42,7 +42,6 @@ _CARD = "ethernet"
 class Cluster:
     """This gateway's identity and membership.
 
-    :param state_lock: held while heads are read, changed and stored; never while the other gateway is asked.
     :param setter: sets own addresses; replaced in tests.
     """
 
@@ -52,6 +51,7 @@ class Cluster:
         self.config = config
         self.store = store
         self.heartbeat = heartbeat
+        #: Held while heads are read, changed and stored; never while the other gateway is asked.
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
         self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", setter)

@@ -30,8 +30,8 @@ class UdpEnds:
 class UdpPath:
     """A heartbeat path over UDP, bound to its device and own address, connected to the peer's.
 
-    Bound to the own address because after a take-over packets would else leave from the virtual IP, and the
-    peer would refuse them (hard case ``expiry``).
+    An unbound socket would send from the virtual IP after a takeover, and the peer would refuse those packets
+    (hard case ``expiry``).
     """
 
     def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:

@@ -1,1 +1,1 @@
-"""What happened: events, the timeline, incidents, graphs and the support bundle."""
+"""What happened: events, the timeline, incidents, graphs and the support file."""

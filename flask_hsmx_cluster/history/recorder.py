@@ -187,7 +187,7 @@ class Recorder:
         except ValueError:
             raise PeerUnavailable(Sentence("The other gateway's history cannot be read."),
                                   Sentence("Install the same version on both gateways.")) from None  # fmt: skip
-        # As in NTP. An offset within the error of the measurement is none: both clocks may well be exact.
+        # As in NTP. An offset within the measurement error counts as 0, because both clocks may be exact.
         least, most = page["sent"] - answered, page["received"] - asked
         offset = 0.0 if least <= 0 <= most else (least + most) / 2
 

@@ -52,7 +52,11 @@ RECENT = RecentLog()
 
 
 class Support:
-    """:param status: and ``settings``: the verbs of these names."""
+    """Serves the parts of the support file, for this gateway and for the other one.
+
+    :param status: the verb ``status``.
+    :param settings: the verb ``settings``.
+    """
 
     def __init__(
         self, cluster: Cluster, rpc: PeerRPC, history: HistoryManager, status: Callable[[], Json],

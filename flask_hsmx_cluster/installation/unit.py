@@ -38,7 +38,7 @@ class Site:
     :param command: the program ``flask`` of the firmware's environment, and its first arguments if there are any.
     :param state_dir: the agent's state directory.
     :param environment_files: files with more variables, read by systemd. Empty: those of the former unit.
-    :param writes: directories beside the state directory in which the agent writes.
+    :param writes: directories that the agent writes to, in addition to the state directory.
     :param former: the installed unit. The site's settings in it are kept.
     """
 
@@ -92,7 +92,7 @@ def render(site: Site, shipped: str | None = None) -> str:
 
 
 def _variables(former: dict[str, list[str]]) -> list[str]:
-    """Return the lines of a unit that set variables beside ``FLASK_APP``."""
+    """Return the lines of a unit that set variables other than ``FLASK_APP``."""
     return [line for line in former.get("Environment", []) if re.search(r"(?:^|\s)[\"']?(?!FLASK_APP=)\w+=", line)]
 
 

@@ -69,7 +69,10 @@ class Book:
 
     @classmethod
     def from_json(cls, data: object) -> Book:
-        """:raises ValueError: it is not a book."""
+        """Return a book from its JSON data.
+
+        :raises ValueError: the data is malformed.
+        """
         return read(cls, restored(data, data.get("sentences")) if isinstance(data, dict) else data)
 
 

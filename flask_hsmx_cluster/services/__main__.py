@@ -1,4 +1,4 @@
-"""``python -m flask_hsmx_cluster.services``: the process of what follows the role."""
+"""Entry point of the worker that runs services and hooks."""
 
 from .worker import main
 

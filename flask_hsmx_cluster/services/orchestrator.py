@@ -77,8 +77,8 @@ class Orchestrator:
         self._failed, self._reached = failed, reached
         self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
+        #: The stage and turn that are reached or under way; None at the start, and after everything was stopped.
         self._at: tuple[Stage, int] | None = None
-        """Where it is, or on its way to; None: nowhere yet, or everything was stopped at once."""
         self._stopping = threading.RLock()  # a signal may come to the thread that stops everything
         threading.Thread(target=self._run, name="orchestrator", daemon=True).start()
 

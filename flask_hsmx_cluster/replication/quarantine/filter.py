@@ -25,7 +25,7 @@ class Filter:
     node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
     state: str = "kept"
     table: str = ""  #: with or without its schema
-    batch: str = ""  #: the id of one rejoin
+    batch: str = ""  #: the id of one resync
     ids: Sequence[int] = ()
     upto: int = 0  #: the newest row that the operator has seen
     after: int = 0  #: the last row of the previous page

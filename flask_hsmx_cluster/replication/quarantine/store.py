@@ -1,4 +1,4 @@
-"""The quarantine table: unreplicated local writes, saved row by row before a rejoin overwrites them.
+"""The quarantine table: unreplicated local writes, saved row by row before a resync overwrites them.
 
 The source is this gateway's outgoing slot. A transaction is quarantined if it ends after the peer's fork position and
 is local (transactions applied from the peer carry an origin). Each run is one local transaction, so it is atomic.
@@ -88,7 +88,7 @@ WHERE key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL 
 
 @dataclass(frozen=True)
 class Source:
-    """The origin of quarantined rows: this gateway's node id, and the peer's term at the rejoin."""
+    """The origin of quarantined rows: this gateway's node id, and the peer's term at the resync."""
 
     node: str
     term: int
@@ -424,7 +424,7 @@ def _where(only: Filter) -> tuple[str, list[object]]:
         "batch = %s::uuid": only.batch, "id = ANY(%s)": list(only.ids), "id <= %s": only.upto,
     }  # fmt: skip
     used = {condition: value for condition, value in conditions.items() if value}
-    # Rows of the cluster's own tables are hidden: only the rejoin needs them.
+    # Rows of the cluster's own tables are hidden: only the resync needs them.
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 

@@ -28,7 +28,7 @@ WHOLE_BYTES: Final = 100_000
 MAX_TABLES: Final = 200
 #: Bytes of a JSON escape for one character.
 _WIDEST: Final = 6
-#: Rejoins that a list can be narrowed down to, the last ones.
+#: Number of recent resyncs that a list offers as filters.
 MAX_BATCHES: Final = 50
 _BATCHES = f"""
 SELECT batch::text, min(kept_at), count(*) FROM hsmx_cluster.quarantine
@@ -45,7 +45,7 @@ PIECE: Final = 80_000
 
 
 def page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) -> dict[str, Any]:
-    """Return a page of rows, with counts by table and by rejoin.
+    """Return a page of rows, with counts by table and by resync.
 
     :param names: gateway names by node id.
     """

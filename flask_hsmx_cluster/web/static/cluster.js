@@ -10,7 +10,7 @@
   const IDLE_MS = 5000;
   const BUSY_MS = 1000;
   const FIGURES_MS = 120000;
-  // What was pressed is answered by the next page: reloading this one would lose what that says.
+  // The page doesn't reload this long after a form is sent, because a reload would discard the answer.
   const ANSWERED_WITHIN_MS = 60000;
   // The agent gives up on a failover sooner than this.
   const MOVED_WITHIN_MS = 25000;
@@ -44,7 +44,7 @@
     node.replaceData(start, old.length - start - end, text.slice(start, text.length - end));
   }
 
-  // What a node is. A link or a form never turns into another one under somebody's finger.
+  // Nodes are reused only if this key matches, so a link or form never changes its target during a click.
   function identity(node) {
     const key = node.getAttribute && ["id", "data-key", "href", "action"].map((name) => node.getAttribute(name)).find(Boolean);
     return `${node.nodeName} ${key || ""}`;
@@ -318,7 +318,7 @@
   const form = root.querySelector("form[data-ports]");
   const own = new Map(form ? JSON.parse(form.dataset.ports).map((port) => [port.name, port.addresses]) : []);
 
-  // A port with one address leaves no question which one is meant; beside it, one of the other family may stand.
+  // Returns a port's only address, or else its only IPv4 address; empty if the choice is ambiguous.
   const only = (addresses) => {
     const one = addresses.length === 1 ? addresses : addresses.filter((address) => !address.includes(":"));
     return one.length === 1 ? one[0] : "";
