@@ -21,7 +21,7 @@ MAX_SERVICES = 8
 
 
 @dataclass(frozen=True)
-class Trial:
+class PortResult:
     """The result of probing one port over one link.
 
     :param kind: of link.
@@ -34,7 +34,7 @@ class Trial:
     why: Text
 
 
-def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[Trial]:
+def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
     """Try to connect to the TCP ports of the peer over each link, all at the same time: a second at most."""
     wanted = [(kind, route, service) for service in targets if service.protocol == "tcp"
               for kind, route in routes.items() if goes_over(service.use, kind)]
@@ -51,12 +51,12 @@ def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> li
         thread.start()
     for thread in threads:
         thread.join(10)
-    return [Trial(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
+    return [PortResult(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
             for number, (kind, _route, service) in enumerate(wanted)]
 
 
 def check_tried(
-    trials: Iterable[Trial], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
+    trials: Iterable[PortResult], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
 ) -> Iterator[Finding]:
     """Which ports are closed in this direction?
 
@@ -110,7 +110,7 @@ def check_heard(heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int
 
 
 _Services = Annotated[list[Service], max_length(MAX_SERVICES)]
-_Trials = Annotated[list[Trial], max_length(3 * MAX_SERVICES)]
+_PortResults = Annotated[list[PortResult], max_length(3 * MAX_SERVICES)]
 
 
 def services_from(data: Any) -> list[Service]:
@@ -118,6 +118,6 @@ def services_from(data: Any) -> list[Service]:
     return [replace(service, port=read(PortNumber, service.port)) for service in read(_Services, data)]
 
 
-def trials_from(data: Any) -> list[Trial]:
+def trials_from(data: Any) -> list[PortResult]:
     """Return the results of the peer's connection attempts, or raise ValueError."""
-    return list(read(_Trials, data))
+    return list(read(_PortResults, data))

@@ -9,7 +9,7 @@ from ..errors import Finding
 from ..heartbeat.worker_clients import ACTIVE
 from ..sentence import Sentence, joined
 from ..settings.values import Json
-from .sheet import MAX_TEXT, Service
+from .sheet import MAX_TEXT, ServiceResult
 
 _STATES: dict[str, Literal["good", "bad", "pending"]] = {
     "runs": "good", "good": "good", "done": "good", "up": "good", "failed": "bad", "bad": "bad",
@@ -40,7 +40,7 @@ def obstacles(status: Json) -> Iterator[Finding]:
                       Sentence("Open the settings page, and wait until both gateways have the same ones."))  # fmt: skip
 
 
-def services(status: Json) -> list[Service]:
+def services(status: Json) -> list[ServiceResult]:
     """Return everything that follows the role on a gateway that has just become active, faults first."""
     report, found = status["services"] or {}, []
     settled = report.get("stage", "") in ("", ACTIVE)  # until then, the rows are those of the passive role
@@ -48,7 +48,7 @@ def services(status: Json) -> list[Service]:
     def add(kind: Any, name: str, state: str, problem: str) -> None:
         judged = _STATES.get(state, "pending") if settled else "pending"
         problem = "" if judged == "good" else problem[:MAX_TEXT]
-        found.append(Service(status["node"]["name"], kind, name, judged, problem))
+        found.append(ServiceResult(status["node"]["name"], kind, name, judged, problem))
 
     if report.get("problem"):
         add("service", "hsmx-cluster", "failed", report["problem"])

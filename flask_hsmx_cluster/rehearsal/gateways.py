@@ -16,7 +16,7 @@ from ..sentence import Sentence
 from ..settings.values import Json, Text, between, max_length, read, write
 from . import checks
 from .probe import Prober, targets
-from .run import Look, Reading
+from .run import Look, ProbeReport
 from .sheet import MAX_ADDRESSES, MAX_SERVICES, MAX_TEXT, Milliseconds
 
 T = TypeVar("T")
@@ -80,10 +80,10 @@ class ThisGateway:
                 wanted = targets(settings, ports_now(), self._cluster.heartbeat.peer_macs(), unpinged)
                 self._prober = Prober(wanted, token, self._cluster.role() == "active")
 
-    def read(self) -> Reading:
+    def read(self) -> ProbeReport:
         if (prober := self._prober) is None:
             raise RequestRefused(restarted(self._cluster.config.node_name))
-        return Reading(boot_time_s(), tuple(prober.records()), prober.delay_s)
+        return ProbeReport(boot_time_s(), tuple(prober.records()), prober.delay_s)
 
     def hand_over(self) -> float:
         self._rpc.announce("failover")
@@ -105,8 +105,8 @@ class OtherGateway:
     def probe(self, token: int, unpinged: Collection[str]) -> None:
         self._rpc.ask("rehearsal_probe", ASK_TIMEOUT_S, token=token, unpinged=list(unpinged))
 
-    def read(self) -> Reading:
-        return from_peer(Reading, self._rpc.ask("rehearsal_read", ASK_TIMEOUT_S))
+    def read(self) -> ProbeReport:
+        return from_peer(ProbeReport, self._rpc.ask("rehearsal_read", ASK_TIMEOUT_S))
 
     def hand_over(self) -> float:
         return from_peer(_Moved, self._rpc.ask("rehearsal_move", FAILOVER_TIMEOUT_S, repeatable=False)).took_ms

@@ -23,7 +23,7 @@ Duration = Annotated[float, between(0, 1e5)]
 
 
 @dataclass(frozen=True)
-class Span:
+class AnsweredSpan:
     """A time in which every request was answered. It may have begun ``early_s`` sooner and ended ``late_s`` later."""
 
     begin: Seconds
@@ -33,7 +33,7 @@ class Span:
 
 
 @dataclass(frozen=True)
-class Record:
+class ProbeRecord:
     """What one gateway saw of one address.
 
     :param method: None if this gateway cannot ask it.
@@ -43,7 +43,7 @@ class Record:
     address: Text
     port: Text
     method: Method | None = None
-    spans: Annotated[tuple[Span, ...], max_length(MAX_SPANS)] = ()
+    spans: Annotated[tuple[AnsweredSpan, ...], max_length(MAX_SPANS)] = ()
     asked: Count = 0
     unanswered: Count = 0
     until: Seconds = 0.0
@@ -56,10 +56,10 @@ class Record:
         return self.spans[-1].end - self.spans[-1].begin if self.spans and self.unanswered <= 1 else 0.0
 
 
-class Recorder:
+class ProbeRecorder:
     """Builds a record from turns and answers."""
 
-    def __init__(self, record: Record) -> None:
+    def __init__(self, record: ProbeRecord) -> None:
         self.record = record  # replaced as a whole, so other threads may read it
         self._turns: deque[float] = deque(maxlen=2)
 
@@ -77,7 +77,7 @@ class Recorder:
         if spans and self.record.unanswered <= 1:
             spans[-1] = replace(spans[-1], end=now, late_s=0.0)
         else:
-            spans.append(Span(now, now, early_s=now - self._turns[0] if self._turns else 0.0))
+            spans.append(AnsweredSpan(now, now, early_s=now - self._turns[0] if self._turns else 0.0))
         if len(spans) > MAX_SPANS:
             at = min(range(MAX_SPANS), key=lambda at: spans[at + 1].begin - spans[at].end)
             spans[at : at + 2] = [replace(spans[at + 1], begin=spans[at].begin, early_s=spans[at].early_s)]
@@ -106,7 +106,7 @@ class Offset:
         return abs(self.high - self.low) / 2  # drift can make the bounds cross
 
 
-def outage(before: Record, after: Record, ahead_s: float, error_s: float) -> Outage:
+def outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: float) -> Outage:
     """Return the longest gap from the last answer before a failover on.
 
     :param ahead_s: how far the clock of ``after`` is ahead of that of ``before``, give or take ``error_s``.
@@ -117,7 +117,7 @@ def outage(before: Record, after: Record, ahead_s: float, error_s: float) -> Out
     spans = [replace(last, end=last.end + ahead_s, late_s=last.late_s + error_s), *after.spans]
     ended = after.answers()
     if not ended:
-        spans.append(Span(after.until, after.until))
+        spans.append(AnsweredSpan(after.until, after.until))
     gap_s, resolution_s = max((then.begin - first.end, first.late_s + then.early_s) for first, then in pairwise(spans))
     method: Method = "ping" if before.method == after.method == "ping" else "neighbour"
     return Outage(before.address, before.port, method, _ms(gap_s), _ms(resolution_s), ended)

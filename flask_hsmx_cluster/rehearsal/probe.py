@@ -24,7 +24,7 @@ from ..linux.ping import EchoRequest, packets
 from ..linux.ports import Port
 from ..sentence import Sentence
 from ..settings.model import Settings
-from .outage import Record, Recorder
+from .outage import ProbeRecord, ProbeRecorder
 from .sheet import MAX_ADDRESSES
 
 PING_INTERVAL_S = 0.002
@@ -42,17 +42,17 @@ _PACKETS_PER_TURN = 64
 
 
 @dataclass(frozen=True)
-class Target:
+class ProbeTarget:
     """An address, and how this gateway asks it. ``request`` is None if it cannot."""
 
-    record: Record
+    record: ProbeRecord
     request: EchoRequest | None = None
     peer_mac: bytes = b""
 
 
 def targets(
     settings: Settings, ports: Sequence[Port], peer_macs: Mapping[str, str], unpinged: Collection[str]
-) -> list[Target]:
+) -> list[ProbeTarget]:
     """Return the addresses to measure, in the same order on both gateways: virtual IPs, then guests' networks.
 
     :param unpinged: addresses that do not answer pings.
@@ -66,13 +66,13 @@ def targets(
         near = [address for address in own if address in planned.address.network]
         near += [address for address in own if address.version == ip.version == 6 and address.is_link_local]
         if port is None or peer_mac is None or (ip.version == 6 and not near):
-            found.append(Target(Record(str(ip), planned.port)))
+            found.append(ProbeTarget(ProbeRecord(str(ip), planned.port)))
             continue
         pings = bool(near) and str(ip) not in unpinged
         mac = virtual_mac_of(settings, port.name) if planned.virtual_mac else peer_mac
         source = near[0].packed if near else bytes(4)  # an ARP probe needs no own address
         request = EchoRequest(port.name, source, _packed(port.mac), ip.packed, _packed(mac))
-        found.append(Target(Record(str(ip), port.name, "ping" if pings else "neighbour"), request, _packed(peer_mac)))
+        found.append(ProbeTarget(ProbeRecord(str(ip), port.name, "ping" if pings else "neighbour"), request, _packed(peer_mac)))
     return found
 
 
@@ -83,8 +83,8 @@ def _packed(mac: str) -> bytes:
 class _Asker:
     """Asks one address while the other gateway holds it."""
 
-    def __init__(self, record: Record, request: EchoRequest, token: int, active: bool, neighbours: int) -> None:
-        self.recorder, self.request = Recorder(record), request
+    def __init__(self, record: ProbeRecord, request: EchoRequest, token: int, active: bool, neighbours: int) -> None:
+        self.recorder, self.request = ProbeRecorder(record), request
         self._pings = record.method == "ping"
         self._interval_s = PING_INTERVAL_S if self._pings else NEIGHBOUR_INTERVAL_S * neighbours
         self.ethertype, self.packet = next(packets(request, token, insist=not self._pings))
@@ -119,7 +119,7 @@ class Prober:
     :raises NetworkError: there is no packet socket.
     """
 
-    def __init__(self, wanted: Sequence[Target], token: int, active: bool) -> None:
+    def __init__(self, wanted: Sequence[ProbeTarget], token: int, active: bool) -> None:
         self._targets, self._token, self._echo = wanted, token, 1 + secrets.randbelow(2**32 - 1)
         neighbours = sum(target.record.method == "neighbour" for target in wanted)
         self._askers = {
@@ -136,7 +136,7 @@ class Prober:
     def stop(self) -> None:
         self._stopped.set()
 
-    def records(self) -> list[Record]:
+    def records(self) -> list[ProbeRecord]:
         askers = iter(self._askers.values())
         return [next(askers).recorder.record if target.request else target.record for target in self._targets]
 

@@ -14,8 +14,19 @@ from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from ..settings.values import Json, Text, max_length
-from .outage import Offset, Record, Seconds, outage
-from .sheet import MAX_ADDRESSES, MAX_SERVICES, MAX_TABLES, MAX_TEXT, Comparison, Move, Service, Sheet, Step, Words
+from .outage import Offset, ProbeRecord, Seconds, outage
+from .sheet import (
+    MAX_ADDRESSES,
+    MAX_SERVICES,
+    MAX_TABLES,
+    MAX_TEXT,
+    Comparison,
+    Failover,
+    ServiceResult,
+    Sheet,
+    Step,
+    Words,
+)
 
 log = logging.getLogger(__name__)
 #: The addresses are asked this long before a failover, s. The browser gets its page meanwhile.
@@ -40,19 +51,19 @@ class Look:
     role: Text
     obstacle: Words = ""
     remedy: Words = ""
-    services: Annotated[tuple[Service, ...], max_length(MAX_SERVICES // 2)] = ()
+    services: Annotated[tuple[ServiceResult, ...], max_length(MAX_SERVICES // 2)] = ()
 
 
 @dataclass(frozen=True)
-class Reading:
+class ProbeReport:
     """A gateway's records, with its boot time. ``delay_s`` is that of the clock frames it has received."""
 
     now: Seconds
-    records: Annotated[tuple[Record, ...], max_length(MAX_ADDRESSES)]
+    records: Annotated[tuple[ProbeRecord, ...], max_length(MAX_ADDRESSES)]
     delay_s: Seconds | None = None
 
 
-class Gateway(Protocol):
+class GatewayAccess(Protocol):
     """This gateway or the other one. Each method may raise a :class:`ClusterError`."""
 
     def look(self) -> Look: ...
@@ -60,7 +71,7 @@ class Gateway(Protocol):
     def probe(self, token: int, unpinged: Collection[str]) -> None:
         """Begin to probe; token 0 ends it."""
 
-    def read(self) -> Reading: ...
+    def read(self) -> ProbeReport: ...
 
     def hand_over(self) -> float:
         """Fail over to the other gateway, and return how long it took, ms. Refused unless this one is active."""
@@ -78,7 +89,7 @@ class Run:
     """
 
     def __init__(
-        self, sheet: Sheet, here: Gateway, there: Gateway, compare: Callable[[bool], Json],
+        self, sheet: Sheet, here: GatewayAccess, there: GatewayAccess, compare: Callable[[bool], Json],
         publish: Callable[[Sheet], Sheet],
     ) -> None:  # fmt: skip
         self.sheet, self._here, self._there, self._compare, self._publish = sheet, here, there, compare, publish
@@ -162,7 +173,7 @@ class Run:
 
     # -- the failover -------------------------------------------------------------------------------------------
 
-    def _move(self, giver: Gateway, taker: Gateway, to: str) -> None:
+    def _move(self, giver: GatewayAccess, taker: GatewayAccess, to: str) -> None:
         """Fail over, and measure it. The taker asks before the failover, and the giver after it."""
         token, self._offset = 1 + secrets.randbelow(2**32 - 1), Offset()
         try:
@@ -173,7 +184,7 @@ class Run:
                 gateway.probe(token, unpinged)
             self._pause(LEAD_S)
             self._asked_to_move = True
-            move = Move(to, giver.hand_over())
+            move = Failover(to, giver.hand_over())
             self.sheet = replace(self.sheet, moves=(*self.sheet.moves, move))
             before = self._read(taker)
 
@@ -198,7 +209,7 @@ class Run:
                 Sentence("Check the cable, the switch port and the firewall of %(name)s on %(port)s.",
                          name=to, port=silent.port))  # fmt: skip
 
-    def _read(self, gateway: Gateway) -> tuple[Record, ...]:
+    def _read(self, gateway: GatewayAccess) -> tuple[ProbeRecord, ...]:
         """Return a gateway's records, and narrow the offset of the clocks."""
         sent = boot_time_s()
         reading = gateway.read()
@@ -210,7 +221,7 @@ class Run:
             self._offset = offset.after_incoming(delay_s)
         return reading.records
 
-    def _active_look(self, gateway: Gateway, name: str) -> Look:
+    def _active_look(self, gateway: GatewayAccess, name: str) -> Look:
         """Return the state of the gateway that should be active."""
         look = gateway.look()
         if look.role != "active":
@@ -227,8 +238,8 @@ class Run:
 
     # -- services and data --------------------------------------------------------------------------------------
 
-    def _look_at_services(self, gateway: Gateway, name: str) -> None:
-        earlier, found = self.sheet.services, list[Service]()
+    def _look_at_services(self, gateway: GatewayAccess, name: str) -> None:
+        earlier, found = self.sheet.services, list[ServiceResult]()
 
         def judged() -> bool:
             found[:] = self._active_look(gateway, name).services

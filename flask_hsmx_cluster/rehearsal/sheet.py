@@ -50,7 +50,7 @@ class Outage:
 
 
 @dataclass(frozen=True)
-class Move:
+class Failover:
     """A failover to the gateway named ``to``. ``took_ms`` is the agents' own figure."""
 
     to: Text
@@ -59,7 +59,7 @@ class Move:
 
 
 @dataclass(frozen=True)
-class Service:
+class ServiceResult:
     """Something that follows the role, on a gateway that has just become active."""
 
     gateway: Text
@@ -113,8 +113,8 @@ class Sheet:
     failed_step: Step | None = None
     cause: Words = ""
     remedy: Words = ""
-    moves: Annotated[tuple[Move, ...], max_length(2)] = ()
-    services: Annotated[tuple[Service, ...], max_length(MAX_SERVICES)] = ()
+    moves: Annotated[tuple[Failover, ...], max_length(2)] = ()
+    services: Annotated[tuple[ServiceResult, ...], max_length(MAX_SERVICES)] = ()
     data: Comparison | None = None
     active: Text = ""
     ended_at: Time | None = None

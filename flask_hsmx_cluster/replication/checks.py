@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
-class Gateway:
+class CheckedGateway:
     """The gateway to check.
 
     :param declared: the scope as the host declares it; ``scope``: the part that can be shared at present.
@@ -72,7 +72,7 @@ class CheckReport:
     renew: bool = False
 
 
-def look(connection: Connection, gateway: Gateway, peer: Connection | None) -> CheckReport:
+def look(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
     """Check this gateway's database, and compare its schema with the active gateway's.
 
     :param peer: the active gateway's, if this one is passive and it can be reached.
@@ -211,7 +211,7 @@ def _columns_missing(declared: Scope, present: Scope) -> Iterator[Finding]:
 # Disk space --------------------------------------------------------------------------------------------------------
 
 
-def _kept(connection: Connection, gateway: Gateway) -> Iterator[Finding]:
+def _kept(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
     """Check whether the WAL retained for the peer is near its limit."""
     names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
     for status, left, most in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
@@ -288,7 +288,7 @@ class Checking(BackgroundTask):
         self._number = 0
         self._absent = Trouble(log, "The other gateway's tables are compared again")
 
-    def begin(self, gateway: Gateway, peer_here: str) -> dict[str, Any]:
+    def begin(self, gateway: CheckedGateway, peer_here: str) -> dict[str, Any]:
         """Start a run unless one is under way, and return the number that its report will have.
 
         :param peer_here: DSN of the active gateway's database; "" skips the comparison with it.
@@ -299,7 +299,7 @@ class Checking(BackgroundTask):
             self._start(lambda: self._check(gateway, peer_here), **self._state)
         return {"number": self._number}
 
-    def _check(self, gateway: Gateway, peer_here: str) -> None:
+    def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
         with (
             failures(Sentence("The shared tables cannot be inspected")),
             self._peer(peer_here) or nullcontext() as peer,

@@ -233,7 +233,7 @@ class Replicator:
         """Start the checks of :mod:`.checks` in the background."""
         setup = self.setup
         peer_name = setup.peer.name if setup.peer else ""
-        looked_at = checks.Gateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
+        looked_at = checks.CheckedGateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
         return self.checking.begin(looked_at, self._peer_here if passive else "")
 
     def _require_same(self, connection: Connection, peer: Connection) -> None:

@@ -224,7 +224,7 @@ def _options(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 @dataclass
-class Finding:
+class ProbeState:
     """The results of one probe since the last role change."""
 
     state: str = "unknown"  # good, doubtful, bad
@@ -258,22 +258,22 @@ class _Asker:
         self.check: GuestCheck = guest_check_from(check)
         self.active, self.address, self._own = active, address, own
         self._device = device if active else self.check.port
-        self.served, self.standby = Finding(), Finding()
+        self.served, self.standby = ProbeState(), ProbeState()
         self.ended = threading.Event()
         for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
             if address:
                 threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
 
-    def _repeat(self, probe: Callable[[], Finding]) -> None:
+    def _repeat(self, probe: Callable[[], ProbeState]) -> None:
         wait_s = soon_s = min(AGAIN_S, self.check.every_s)
         while not self.ended.wait(wait_s):
             wait_s = soon_s if probe().state == "doubtful" else self.check.every_s
 
-    def _as_guest(self) -> Finding:
+    def _as_guest(self) -> ProbeState:
         if self.active or self._reaches_active():
             self.served.take(lambda: self._ask(self.address))
         else:
-            self.served = Finding()
+            self.served = ProbeState()
         return self.served
 
     def _reaches_active(self) -> bool:
@@ -282,7 +282,7 @@ class _Asker:
             return False
         return answers_ping(self.address, self.check.limit_s)
 
-    def _test_self(self) -> Finding:
+    def _test_self(self) -> ProbeState:
         self.standby.take(self._self_test)
         return self.standby
 
@@ -349,7 +349,7 @@ class GuestChecks:
 
     def _as_dict(self, asker: _Asker) -> dict[str, Any]:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.
-        served = asker.served if asker.active or asker.address in self._reached else Finding()
+        served = asker.served if asker.active or asker.address in self._reached else ProbeState()
         return {
             "name": asker.check.name, "port": asker.check.port, "address": asker.address, "active": asker.active,
             "served": served.as_dict(), "standby": asker.standby.as_dict(),

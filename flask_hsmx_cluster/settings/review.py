@@ -30,7 +30,7 @@ from .values import Json
 WITHIN_S = CONFIRM_WITHIN_S[1]
 
 
-class Move(NamedTuple):
+class AddressChange(NamedTuple):
     """An address that goes.
 
     :param url: the cluster page at the address to use instead.
@@ -76,10 +76,10 @@ def changes(held: Json, wanted: Json) -> Json:
     return {**differences.summary(before, after), "moves": moves, "within_s": WITHIN_S}
 
 
-def linked(moves: dict[str, str]) -> list[Move]:
+def linked(moves: dict[str, str]) -> list[AddressChange]:
     """Return moves with their links. If the request's own address goes, only that move is returned."""
     own = _own_address()
-    found = [Move(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
+    found = [AddressChange(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
     return [move for move in found if move.yours] or found[:2]
 
 

@@ -42,7 +42,7 @@ def require_same(gateways: TwoGateways) -> None:
 
 
 def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
-    return checks.look(gateway.connection, checks.Gateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32), None)
+    return checks.look(gateway.connection, checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32), None)
 
 
 def keys(findings: list[Finding]) -> set[str]:
@@ -275,7 +275,7 @@ def test_the_log_kept_for_an_absent_gateway_is_measured(gateways: TwoGateways) -
     here.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
     here.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    looking = checks.Gateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
+    looking = checks.CheckedGateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
     wait_for(lambda: fetch_one(here.connection, "SHOW max_slot_wal_keep_size") == "64MB")
     assert not {"wal_kept"} & keys(checks.look(here.connection, looking, None).findings)
     for _ in range(3):

@@ -339,7 +339,7 @@ def test_a_copy_of_a_new_table_that_fails_is_told(host: Host) -> None:
     both.renew(shared("t", "bill"))
     checks.subscribe_new_tables(both.b.connection, both.a.connection, both.scope)
     wait_for(lambda: "bill_id_check" in checks.last_failure(both.b.connection))
-    found = checks.look(both.b.connection, checks.Gateway(both.scope, both.scope, "b", "a", both.a.id), None)
+    found = checks.look(both.b.connection, checks.CheckedGateway(both.scope, both.scope, "b", "a", both.a.id), None)
     assert "table_copying" in {finding.key for finding in found.findings}
 
 

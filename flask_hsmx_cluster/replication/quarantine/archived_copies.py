@@ -59,7 +59,7 @@ class ArchivedTable:
 
 
 @dataclass(frozen=True)
-class Archive:
+class ArchivedCopy:
     """The tables that were archived together.
 
     :param name: of the schema.
@@ -117,11 +117,11 @@ def rotate(connection: Connection) -> None:
         connection.execute(rename.format(sql.Identifier(ASIDE), former))
 
 
-def sets(connection: Connection) -> list[Archive]:
+def sets(connection: Connection) -> list[ArchivedCopy]:
     """Return the archives, newest first."""
     found = connection.execute(_SETS.encode(), (f"^{_SET_NAME.pattern}$", ASIDE)).fetchmany(MAX_SETS)
     return [
-        Archive(name, kept_at, tables, rows, size, _largest(connection, name))
+        ArchivedCopy(name, kept_at, tables, rows, size, _largest(connection, name))
         for name, kept_at, tables, rows, size in found
     ]
 
@@ -130,7 +130,7 @@ def _largest(connection: Connection, name: str) -> tuple[ArchivedTable, ...]:
     return tuple(ArchivedTable(*row) for row in connection.execute(_TABLES.encode(), (name, MAX_TABLES)))
 
 
-def drop(connection: Connection, name: str) -> Archive:
+def drop(connection: Connection, name: str) -> ArchivedCopy:
     """Delete an archive and return its description. Dependent objects, such as views, prevent this.
 
     :raises RequestRefused: there is no such archive, or it is being written.

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from flask_hsmx_cluster.rehearsal import gateways, manager, run
-from flask_hsmx_cluster.rehearsal.outage import Span
+from flask_hsmx_cluster.rehearsal.outage import AnsweredSpan
 
 from ...waiting import within
 from ..gateways import World
@@ -40,7 +40,7 @@ class Stage:
 
             def records(self):
                 began = self._began
-                span = Span(began + 0.02, began + 2) if self._active else Span(began - 1, began)
+                span = AnsweredSpan(began + 0.02, began + 2) if self._active else AnsweredSpan(began - 1, began)
                 spans = () if self._active and stage.active() in stage.mute else (span,)
                 return [replace(record, spans=spans, until=began + 2) for record in self._records]
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, Offset, Record, Recorder, outage
-from flask_hsmx_cluster.rehearsal.sheet import Move, Outage
+from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, Offset, ProbeRecord, ProbeRecorder, outage
+from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage
 
 from .examples import sheet
 
 
 def recorded(answered, clock_s=0.0, method="ping", every_ms=2, until_ms=3000, stalled=()):
     """Ask at a steady pace from 0 on; ``answered`` says for a time in ms whether the answer comes, 0.1 ms later."""
-    recorder = Recorder(Record("10.0.0.100", "lan0", method))
+    recorder = ProbeRecorder(ProbeRecord("10.0.0.100", "lan0", method))
     for ms in range(0, until_ms, every_ms):
         if ms not in stalled:
             recorder.turn(clock_s + ms / 1000, asked=True)
@@ -54,7 +54,7 @@ def test_records_that_overlap_by_an_error_of_the_clocks_make_no_negative_outage(
 
 
 def test_what_one_gateway_cannot_ask_is_not_measured():
-    assert outage(BEFORE, Record("10.0.0.100", "lan0"), 0, 0) == Outage("10.0.0.100", "lan0")
+    assert outage(BEFORE, ProbeRecord("10.0.0.100", "lan0"), 0, 0) == Outage("10.0.0.100", "lan0")
     assert outage(recorded(lambda ms: False), BEFORE, 0, 0).ms is None
 
 
@@ -67,7 +67,7 @@ def test_arp_on_either_side_states_its_coarse_resolution():
 def test_a_coarse_figure_is_the_longest_only_if_it_is_certainly_longer():
     pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
     for ms, longest in ((90, 18), (900, 900)):
-        move = Move("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
+        move = Failover("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
         assert sheet(moves=(move,)).longest().ms == longest
 
 

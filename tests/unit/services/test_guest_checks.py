@@ -190,7 +190,7 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
         raise NotServed("No.")
 
     for since, last in ((float("-inf"), "bad"), (float("inf"), "doubtful")):
-        finding, states = guest_checks.Finding(since=since), []
+        finding, states = guest_checks.ProbeState(since=since), []
         for probe in (failing, failing, lambda: None, failing, failing, failing):
             finding.take(probe)
             states.append(finding.state)
