@@ -32,7 +32,7 @@ class Stage(StrEnum):
 
 
 class Participant(Protocol):
-    """One thing that follows the role. Plug it in at :func:`.registry.participants`.
+    """One thing that follows the role. Plug it in at :func:`.worker.participants`.
 
     A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again
     (a handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway

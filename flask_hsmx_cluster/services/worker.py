@@ -17,12 +17,19 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..errors import ClusterError, cause_of
+from ..files.participant import DeclaredFiles
 from ..linux.clock import boot_time_s
+from ..pppoe.participant import PPPoE
 from ..sentence import Sentence
 from ..worker import AgentSocket, sockets_to_agent
+from .conntrack import ConnectionTracking
+from .guest_checks import GuestChecks
+from .health_checks import Checks
+from .hooks import Hooks, Runner
+from .managed_services import FirmwareServices
 from .orchestrator import Orchestrator
-from .participant import Stage, Transition
-from .registry import participants
+from .participant import Participant, Stage, Transition
+from .passive_internet import PassiveInternet
 
 log = logging.getLogger(__name__)
 #: Without a set-up the agent may be silent this long, s.
@@ -31,6 +38,18 @@ BOUND_S = 1.5
 SETTLE_S = 1.0
 #: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
 SAY_INTERVAL_S = 600.0
+
+
+def participants(situation: Transition) -> list[Participant]:
+    """Return the participants in activation order. A handover stops them in reverse.
+
+    The agent sends each one its set-up, made by the function of the same name in ``participant_config.PARTS``.
+    """
+    runner = Runner()
+    return [
+        PPPoE(situation), ConnectionTracking(), PassiveInternet(), DeclaredFiles(situation), FirmwareServices(),
+        Hooks(situation, runner), Checks(runner), GuestChecks(),
+    ]  # fmt: skip
 
 
 class ServicesWorker:

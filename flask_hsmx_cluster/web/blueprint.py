@@ -21,7 +21,7 @@ from ..replication.quarantine import web as quarantine_web
 from ..settings import web as settings_web
 from ..text import status as words
 from ..translate import TEMPLATE_NAMES
-from . import access, api, host_compatibility, monitoring, openapi, peer, promise, views
+from . import access, api, host_compatibility, monitoring, openapi, peer, views
 
 
 def create_blueprint() -> Blueprint:
@@ -37,7 +37,7 @@ def create_blueprint() -> Blueprint:
     blueprint.context_processor(_template_names)
     for module in (
         views, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web, firewall_web,
-        pppoe_web, notify_web, rehearsal_web, renewal_web, promise, api, replication_web, openapi, monitoring, peer,
+        pppoe_web, notify_web, rehearsal_web, renewal_web, api, replication_web, openapi, monitoring, peer,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

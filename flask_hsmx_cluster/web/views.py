@@ -1,4 +1,4 @@
-"""The cluster's own pages: status, joining, leaving, failover. Each works without JavaScript."""
+"""The cluster's own pages: status, joining, leaving, failover, guarantees. Each works without JavaScript."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, make_response, redirect, render_template, request, url_for
 
+from ..decision.bounds import Site
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
 from ..extension import state
 from ..sentence import joined
 from ..settings import fields, rules
 from ..settings import model as settings
 from ..settings.web import preflight
+from ..text import promise as promise_words
 from ..text import status as words
 from ..translate import gettext as _
 from . import forms, handover, live
@@ -54,6 +56,8 @@ def register(blueprint: Blueprint) -> None:
         ("/replace", replace, "POST"),
         ("/take-over", take_over_page, "GET"),
         ("/take-over", take_over, "POST"),
+        ("/promise", promise, "GET"),
+        ("/api/promise", api_get_promise, "GET"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     blueprint.register_error_handler(ClusterError, problem)
@@ -332,3 +336,28 @@ def take_over() -> Answer:
 
 def _formed() -> bool:
     return bool(call("settings")["formed"])
+
+
+# ---- guarantees ----
+
+
+@needs("view")
+def promise() -> Answer:
+    """Show what each fault may cost with the present settings."""
+    site, held = _site()
+    return page("promise", site=site, formed=held["formed"], promises=promise_words.promises(site), say=promise_words)
+
+
+@needs("view")
+def api_get_promise() -> Response:
+    """Return the guarantees as JSON."""
+    try:
+        site, held = _site()
+    except ClusterError as error:
+        return json_error(error)
+    return jsonify(promise_words.as_dict(site, held["formed"]))
+
+
+def _site() -> tuple[Site, dict[str, Any]]:
+    status, held = call("status"), call("settings")
+    return promise_words.site_of(status, held["settings"] if held["formed"] else None), held
