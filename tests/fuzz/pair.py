@@ -26,8 +26,8 @@ from flask_hsmx_cluster.replication.manager import CREDENTIALS
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
 from flask_hsmx_cluster.settings.revisions import MAX_LINEAGE, Revision
 from tests.unit.gateways import World, in_memory, without_real_links
+from tests.unit.replication.quarantine.test_admin import Link
 from tests.unit.replication.test_forming import Database
-from tests.unit.replication.test_quarantine_admin import Link
 
 from .target import Broken
 
