@@ -1,6 +1,6 @@
 """The table of the agent's verbs, read by control client and server, REST API, OpenAPI document and command line.
 
-A new verb needs an entry in :data:`VERBS` and a method of the same name in ``agent/api.py``.
+A new verb needs an entry in :data:`VERBS` and a method of the same name on ``AgentAPI`` in ``agent/api.py``.
 """
 
 from __future__ import annotations
