@@ -141,7 +141,7 @@ def revert(as_json: bool) -> None:
               help="List older revisions than this.")
 def revisions(before: int | None, as_json: bool) -> None:
     """List the latest revisions and their changes."""
-    found = call("revisions", **({"before": before} if before else {}))
+    found = call("revisions", **({} if before is None else {"before": before}))
     if as_json:
         return print_json(found)
     for entry in found["revisions"]:
