@@ -23,7 +23,6 @@ class ArbiterConfig(JsonConfig):
     """
 
     UNREADABLE = "The arbiter's configuration is invalid"
-
     refuses_unknown_keys = True
 
     endpoints: tuple[str, ...]

@@ -152,7 +152,6 @@ class Files(JsonConfig):
     """
 
     UNREADABLE = "The declared directories cannot be read"
-
     refuses_unknown_keys = True
 
     trees: Annotated[tuple[Annotated[Tree, tree_from], ...], REQUIRED] = ()

@@ -72,7 +72,8 @@ def targets(
         mac = virtual_mac_of(settings, port.name) if planned.virtual_mac else peer_mac
         source = near[0].packed if near else bytes(4)  # an ARP probe needs no own address
         request = EchoRequest(port.name, source, _packed(port.mac), ip.packed, _packed(mac))
-        found.append(ProbeTarget(ProbeRecord(str(ip), port.name, "ping" if pings else "neighbour"), request, _packed(peer_mac)))
+        record = ProbeRecord(str(ip), port.name, "ping" if pings else "neighbour")
+        found.append(ProbeTarget(record, request, _packed(peer_mac)))
     return found
 
 

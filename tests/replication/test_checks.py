@@ -42,7 +42,8 @@ def require_same(gateways: TwoGateways) -> None:
 
 
 def looked(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
-    return checks.look(gateway.connection, checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32), None)
+    checked = checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
+    return checks.look(gateway.connection, checked, None)
 
 
 def keys(findings: list[Finding]) -> set[str]:

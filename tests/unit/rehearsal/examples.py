@@ -16,8 +16,8 @@ def sheet(number: int = 1, **changes: Any) -> Sheet:
     return replace(Sheet(
         f"{number:08x}", number, "2026-05-26T02:00:07.000+00:00", "a" * 32, "gateway-a", "gateway-b", "anna",
         weekly=False, fail_back=True, shared=True, revision=12, result="passed", step="failback", moves=moves,
-        services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "good"),), data=Comparison(True, 12, 48211),
-        active="gateway-a", ended_at="2026-05-26T02:00:16.000+00:00",
+        services=(ServiceResult("gateway-b", "guest_check", "Portal on lan0", "good"),),
+        data=Comparison(True, 12, 48211), active="gateway-a", ended_at="2026-05-26T02:00:16.000+00:00",
     ), **changes)  # fmt: skip
 
 
