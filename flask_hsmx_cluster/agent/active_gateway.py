@@ -11,7 +11,7 @@ from typing import Annotated, NamedTuple
 from ..errors import ClusterError
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
-from ..settings.values import Json, between, max_length, read
+from ..values import Json, between, max_length, read
 
 #: How long an answer is used, and how long until a failed request is repeated, s.
 KEPT_S, RETRY_S = 60.0, 10.0

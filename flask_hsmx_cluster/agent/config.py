@@ -14,7 +14,7 @@ from sqlalchemy.exc import ArgumentError
 
 from ..errors import ConfigError
 from ..files.config import Files
-from ..settings.values import PortNumber, matches, one_of, read, write
+from ..values import PortNumber, matches, one_of, read, write
 
 #: Default TCP port of PostgreSQL.
 POSTGRESQL = 5432

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from ..settings.values import JsonConfig
+from ..values import JsonConfig
 
 #: Maximum number of etcd endpoints.
 MOST_ENDPOINTS = 9

@@ -22,8 +22,8 @@ from ..extension import state
 from ..logs import to_journal
 from ..settings import fields, parsing, rules
 from ..settings import model as settings
-from ..settings.values import Json
 from ..text import status as words
+from ..values import Json
 from ..verbs import Argument
 
 Function = TypeVar("Function", bound=Callable[..., Any])

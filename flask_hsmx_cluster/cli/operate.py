@@ -18,9 +18,9 @@ from ..services import text as services_words
 from ..services.cli import print_services
 from ..settings import fields, parsing
 from ..settings import model as settings
-from ..settings.values import Json
 from ..text import promise as text_promise
 from ..text import status as words
+from ..values import Json
 from ..verbs import MAINTENANCE_TIME
 from .base import Time, Typed, call, checked, command, ends, int_range, login_name, print_finding, print_json, say
 

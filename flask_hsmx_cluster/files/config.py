@@ -9,7 +9,7 @@ from dataclasses import dataclass, fields
 from typing import Annotated, Literal
 
 from ..errors import ConfigError
-from ..settings.values import REQUIRED, Json, JsonConfig
+from ..values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"

@@ -18,7 +18,7 @@ from ..linux import nftables
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence
 from ..settings.revisions import Revision
-from ..settings.values import Address
+from ..values import Address
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
 #: Addresses that are about to be tried are let in for so long, s.

@@ -13,7 +13,7 @@ from typing import Literal
 
 from ..files.config import FIRST_WITH_SSH, numbers
 from ..settings.model import LinkKind, Settings
-from ..settings.values import Address
+from ..values import Address
 
 Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")

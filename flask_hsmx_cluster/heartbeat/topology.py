@@ -12,7 +12,7 @@ from ..linux.ports import Port
 from ..linux.router_advertisement import Advertisement, Prefix, virtual_link_local
 from ..linux.virtual_mac import virtual_mac
 from ..settings.model import Settings, timing_of
-from ..settings.values import Interface
+from ..values import Interface
 from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
 from .transport import UdpEnds
 

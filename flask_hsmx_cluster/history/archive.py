@@ -20,7 +20,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from ..errors import RequestRefused, cause_of
 from ..models import MAX_EVENTS
 from ..sentence import Sentence, keys_in, restored
-from ..settings.values import Json
+from ..values import Json
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -13,9 +13,9 @@ from ..cli.base import Command, call, cluster, command, int_range, print_json, s
 from ..errors import AgentUnavailable, RequestRefused, cause_of
 from ..extension import state
 from ..linux import file_io
-from ..settings.values import Json
 from ..signals import event_recorded
 from ..translate import format_time
+from ..values import Json
 from ..verbs import EVENT_LIMIT, VERBS
 from . import support_file, text
 from .config import INCIDENT_ID, SPANS

@@ -6,8 +6,8 @@ from datetime import datetime, timedelta
 from math import ceil, floor, log10
 from typing import NamedTuple
 
-from ..settings.values import Json
 from ..translate import format_time, local_time
+from ..values import Json
 from . import text
 
 #: The narrowest period that is drawn, percent. A gateway that was off for a minute must not vanish.

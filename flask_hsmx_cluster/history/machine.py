@@ -9,7 +9,7 @@ import subprocess
 from contextlib import suppress
 
 from ..linux.clock import wall_time
-from ..settings.values import Json
+from ..values import Json
 from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"

@@ -16,7 +16,7 @@ from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..sentence import Sentence
-from ..settings.values import Json
+from ..values import Json
 from . import timeline
 from .archive import FILE_NAME, KEPT, METRICS, Archive, Head
 from .config import SPANS

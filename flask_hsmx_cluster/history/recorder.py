@@ -15,7 +15,7 @@ from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
-from ..settings.values import Json, between, max_length, read
+from ..values import Json, between, max_length, read
 from .archive import KEPT, LATEST, Archive, RecordedCluster, Sample, Table
 
 SAMPLE_INTERVAL_S = 60.0

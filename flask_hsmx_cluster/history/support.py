@@ -19,7 +19,7 @@ from ..sentence import Sentence
 from ..settings.model import to_dict
 from ..settings.redaction import redacted, secrets_in
 from ..settings.revisions import Revision
-from ..settings.values import Json, write
+from ..values import Json, write
 from . import machine
 from .config import SUPPORT_PARTS
 from .manager import HistoryManager

@@ -13,7 +13,7 @@ from ..errors import AgentUnavailable, ClusterError
 from ..extension import state
 from ..linux.clock import wall_time
 from ..settings.redaction import redacted, secrets_in
-from ..settings.values import Json
+from ..values import Json
 from . import machine
 from .config import SUPPORT_PARTS
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 
 from ..sentence import Sentence
-from ..settings.values import Json
 from ..text.status import duration, link_name, milliseconds, size
 from ..translate import format_time, ngettext, number
 from ..translate import gettext as _
+from ..values import Json
 
 
 def spans() -> dict[str, str]:

@@ -11,7 +11,7 @@ from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
-from ..settings.values import Json
+from ..values import Json
 from .archive import Head, Sample
 
 #: Notable events belong to one incident if they are at most this far apart, s.

@@ -8,7 +8,7 @@ import re
 from flask import Blueprint, Response, abort, render_template, request
 
 from ..errors import ClusterError
-from ..settings.values import Json
+from ..values import Json
 from ..web.access import needs
 from ..web.page import Answer, call, page
 from . import drawing, support_file, text

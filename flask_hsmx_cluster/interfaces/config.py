@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..settings.values import Interface, Json, Text, max_length, read
+from ..values import Interface, Json, Text, max_length, read
 
 MAX_INTERFACES = 64
 #: Own addresses of one gateway on one port.

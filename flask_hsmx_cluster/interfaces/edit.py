@@ -13,9 +13,9 @@ from ..errors import ClusterError, RequestRefused
 from ..sentence import printable_only
 from ..settings import fields
 from ..settings.addressing import PORT_NAME, Port
-from ..settings.values import Json
 from ..translate import gettext as _
 from ..translate import ngettext
+from ..values import Json
 from . import config
 
 #: Unmatched ports that are reported, and the characters shown of a name.

@@ -33,7 +33,7 @@ from ..linux.virtual_mac import is_virtual
 from ..sentence import Sentence
 from ..settings.addressing import address_fault, own_addresses
 from ..settings.model import Settings
-from ..settings.values import Interface
+from ..values import Interface
 from .config import stated
 
 _GONE = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})

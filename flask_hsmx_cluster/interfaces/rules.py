@@ -18,7 +18,7 @@ from ..settings.addressing import (
     own_addresses,
 )
 from ..settings.model import Settings
-from ..settings.values import Address, Interface
+from ..values import Address, Interface
 from .config import MAX_INTERFACES, NetworkInterface, stated
 
 Known = Mapping[str, Mapping[str, Port]]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from flask import Blueprint, Response, jsonify
 
 from ..errors import ClusterError
-from ..settings.values import Json
 from ..translate import gettext as _
+from ..values import Json
 from ..web import page
 from ..web.access import needs
 from ..web.form_fields import Ports

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from ..errors import NetworkError, cause_of_errno
 from ..sentence import Sentence
-from ..settings.values import Interface
+from ..values import Interface
 from .netlink import (
     NLM_F_CREATE,
     NLM_F_REPLACE,

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..errors import ClusterError, cause_of
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 
 #: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
 _TIMEOUT_S = 5.0

@@ -10,7 +10,7 @@ from typing import Any
 
 from ..errors import NetworkError, cause_of
 from ..sentence import Sentence, printable_only
-from ..settings.values import Interface
+from ..values import Interface
 from .netlink import RequestSocket, carrier_of
 
 _IFF_LOOPBACK = 0x8

@@ -12,9 +12,9 @@ from ipaddress import ip_address
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import model, parsing, rules
-from ..settings.values import Json
 from ..translate import gettext as _
 from ..translate import ngettext
+from ..values import Json
 from . import edit
 from .config import MAX_ALIASES
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..settings.values import OMIT_DEFAULT, Address, AnyNetwork, Constraint, Interface, Text, one_of
+from ..values import OMIT_DEFAULT, Address, AnyNetwork, Constraint, Interface, Text, one_of
 
 MAX_NETWORKS = 256
 MAX_ALIASES = 2000

@@ -14,8 +14,8 @@ from ..pppoe import config as pppoe_config
 from ..sentence import Sentence
 from ..settings import fields, parsing
 from ..settings.addressing import PORT_NAME
-from ..settings.values import Json
 from ..translate import gettext as _
+from ..values import Json
 from . import config
 
 _LIMITS = {

@@ -14,7 +14,7 @@ from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.addressing import PORT_NAME, NetworkIndex, Port, address_fault, bad_address, own_addresses
 from ..settings.model import MAX_SIZE, Settings, VirtualIP, to_dict
-from ..settings.values import Address, Interface
+from ..values import Address, Interface
 from .config import (
     MAX_ADVERTISED,
     MAX_ALIASES,

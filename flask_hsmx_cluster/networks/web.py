@@ -10,8 +10,8 @@ from wtforms import Field, StringField, TextAreaField
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing
-from ..settings.values import Json
 from ..translate import gettext as _
+from ..values import Json
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, PortField, clean
 from ..web.forms import RevisionForm

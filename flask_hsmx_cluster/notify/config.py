@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Any
 from urllib.parse import SplitResult, urlsplit
 
-from ..settings.values import Count, Json, max_length, printable, read, write
+from ..values import Count, Json, max_length, printable, read, write
 
 KEY = "notify"
 KINDS = ("mail", "webhook", "syslog")

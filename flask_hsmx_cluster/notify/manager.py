@@ -20,7 +20,7 @@ from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence, joined, restored, with_keys
-from ..settings.values import Json
+from ..values import Json
 from . import policy
 from .config import Target
 from .message import Message, Notice, clean

@@ -11,9 +11,9 @@ from wtforms import BooleanField, PasswordField, StringField
 from ..errors import Finding
 from ..settings import model
 from ..settings.fields import NamedEntries
-from ..settings.values import Json
 from ..translate import gettext as _
 from ..translate import ngettext
+from ..values import Json
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean, number, trimmed

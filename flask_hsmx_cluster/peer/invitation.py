@@ -43,7 +43,7 @@ from ..sentence import Sentence, with_keys
 from ..settings import revisions
 from ..settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings, to_dict
 from ..settings.revisions import Heads
-from ..settings.values import Json, write
+from ..values import Json, write
 from . import pairing
 from .rpc import NOT_UNDERSTOOD, PeerRPC
 

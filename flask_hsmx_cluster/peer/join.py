@@ -27,7 +27,7 @@ from ..sentence import Sentence
 from ..settings import revisions, rules
 from ..settings.model import Node, Settings, from_dict, to_dict
 from ..settings.revisions import Heads, Revision, RevisionRefused
-from ..settings.values import Json, read, write
+from ..values import Json, read, write
 from . import pairing
 from .http_client import PeerRoute, Post, parse_address
 from .invitation import Ends, with_joiner

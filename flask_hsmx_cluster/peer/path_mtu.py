@@ -23,7 +23,7 @@ from ..agent.scheduler import Periodic
 from ..alarms import Alarm
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from ..sentence import Sentence, joined
-from ..settings.values import between, read
+from ..values import between, read
 from .rpc import PeerRPC
 
 #: IEEE 802 local experimental EtherType 2. Heartbeats have the first, so their socket hears no probe.

@@ -40,7 +40,7 @@ from ..preflight.checks import routes_between
 from ..sentence import Sentence, with_keys
 from ..settings.model import Settings
 from ..settings.revisions import Heads
-from ..settings.values import Json, read
+from ..values import Json, read
 from . import http_client
 from .http_client import PeerRoute
 

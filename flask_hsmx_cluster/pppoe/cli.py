@@ -9,7 +9,7 @@ import click
 
 from ..cli.base import Function, call, cluster, command, print_json, say
 from ..settings.cli import confirm_option, list_entries, save_change, save_entry
-from ..settings.values import Json
+from ..values import Json
 from . import config
 from .web import CONNECTIONS, unknown_state
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Any
 
 from ..errors import ConfigError
-from ..settings.values import Json, printable, read
+from ..values import Json, printable, read
 
 KEY = "pppoe"
 MAX_CONNECTIONS = 16

@@ -9,8 +9,8 @@ from wtforms import BooleanField, PasswordField, StringField
 
 from ..errors import Finding
 from ..settings.fields import NamedEntries
-from ..settings.values import Json
 from ..translate import gettext as _
+from ..values import Json
 from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import PortField, clean, number, parsed_by, trimmed

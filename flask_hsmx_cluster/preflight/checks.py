@@ -23,7 +23,7 @@ from ..sentence import Sentence
 from ..settings import rules
 from ..settings.addressing import Port
 from ..settings.model import Settings
-from ..settings.values import Json, PortNumber, Text, between, matches, max_length, read, write
+from ..values import Json, PortNumber, Text, between, matches, max_length, read, write
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
 #: Oldest protocol that this version still understands.

@@ -13,7 +13,7 @@ from ..firewall.check import USES
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import REFUSED, PeerRoute, reachable
 from ..sentence import Sentence
-from ..settings.values import PortNumber, Text, max_length, one_of, read
+from ..values import PortNumber, Text, max_length, one_of, read
 from .checks import Facts
 
 #: Most ports of one gateway that are tried.

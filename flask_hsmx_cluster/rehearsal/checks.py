@@ -8,7 +8,7 @@ from typing import Any, Literal
 from ..errors import Finding
 from ..heartbeat.worker_clients import ACTIVE
 from ..sentence import Sentence, joined
-from ..settings.values import Json
+from ..values import Json
 from .sheet import MAX_TEXT, ServiceResult
 
 _STATES: dict[str, Literal["good", "bad", "pending"]] = {

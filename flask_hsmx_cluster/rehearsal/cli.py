@@ -9,8 +9,8 @@ from functools import partial
 import click
 
 from ..cli.base import call, cluster, command, print_json, say
-from ..settings.values import Json
 from ..translate import format_time
+from ..values import Json
 from . import text as words
 from .window import DAYS
 

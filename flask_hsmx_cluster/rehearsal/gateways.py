@@ -13,7 +13,7 @@ from ..heartbeat.devices import ports_now
 from ..linux.clock import boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
-from ..settings.values import Json, Text, between, max_length, read, write
+from ..values import Json, Text, between, max_length, read, write
 from . import checks
 from .probe import Prober, targets
 from .run import Look, ProbeReport

@@ -17,7 +17,7 @@ from typing import Annotated
 from ..errors import RequestRefused, cause_of
 from ..linux import file_io
 from ..sentence import Sentence, keys_in, restored
-from ..settings.values import Count, Json, Text, between, max_length, read, write
+from ..values import Count, Json, Text, between, max_length, read, write
 from .sheet import Sheet, Time
 from .window import Window
 

@@ -22,7 +22,7 @@ from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
 from ..replication.quarantine.admin import DataAdmin
 from ..sentence import Sentence, joined
-from ..settings.values import Count, Json, max_length, write
+from ..values import Count, Json, max_length, write
 from . import checks
 from .gateways import ASK_TIMEOUT_S, OtherGateway, ThisGateway, from_peer, restarted
 from .logbook import MAX_SHEETS, Book, Logbook

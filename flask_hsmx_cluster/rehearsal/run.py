@@ -13,7 +13,7 @@ from typing import Annotated, Any, Protocol
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
-from ..settings.values import Json, Text, max_length
+from ..values import Json, Text, max_length
 from .outage import Offset, ProbeRecord, Seconds, outage
 from .sheet import (
     MAX_ADDRESSES,

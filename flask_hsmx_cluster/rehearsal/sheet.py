@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Literal, get_args
 
-from ..settings.values import Constraint, Count, Json, Text, between, matches, max_length, write
+from ..values import Constraint, Count, Json, Text, between, matches, max_length, write
 
 #: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
 MAX_ADDRESSES, MAX_SERVICES, MAX_TABLES, MAX_TEXT = 8, 40, 10, 400

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from ..settings.values import Json
 from ..text.status import SIGNS, milliseconds
 from ..translate import format_time, local_time, ngettext, number
 from ..translate import gettext as _
+from ..values import Json
 from .sheet import STEPS
 from .window import DAYS
 

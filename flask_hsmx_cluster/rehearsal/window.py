@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from ..errors import RequestRefused
 from ..sentence import Sentence
-from ..settings.values import Text, matches, one_of
+from ..values import Text, matches, one_of
 from .sheet import Time
 
 DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")

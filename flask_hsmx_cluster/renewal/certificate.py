@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
-from ..settings.values import Json, between, matches, max_length, printable, read, write
+from ..values import Json, between, matches, max_length, printable, read, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]

@@ -7,7 +7,7 @@ from functools import partial
 import click
 
 from ..cli.base import call, cluster, command, print_json, say
-from ..settings.values import Json
+from ..values import Json
 from . import text as words
 
 

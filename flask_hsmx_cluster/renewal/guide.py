@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, get_args
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.values import REQUIRED, Json, Text, between, matches, printable, read, write
+from ..values import REQUIRED, Json, Text, between, matches, printable, read, write
 from .certificate import Certificate, Names, Timestamp
 
 Kind = Literal["certificate", "firmware", "extension"]

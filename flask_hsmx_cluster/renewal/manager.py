@@ -25,7 +25,7 @@ from ..linux.clock import boot_time_s, machine_boot_id, wall_time
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import MIN_PROTOCOL
 from ..sentence import Sentence, restored, with_keys
-from ..settings.values import Json
+from ..values import Json
 from ..version import PROTOCOL, __version__
 from . import guide as guides
 from .certificate import Certificate

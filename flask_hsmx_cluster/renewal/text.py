@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ..settings.values import Json
 from ..text import status as words
 from ..text.status import SIGNS, Kind
 from ..translate import format_time, ngettext
 from ..translate import gettext as _
+from ..values import Json
 from ..verbs import RENEWAL_KIND
 
 #: A symbol for each step state, so that colour is never the only cue.

@@ -21,7 +21,7 @@ from psycopg.conninfo import make_conninfo
 from ..errors import RequestRefused
 from ..linux import file_io
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 from .catalog import shared_tables
 from .connections import (
     CONNECT_TIMEOUT_S,

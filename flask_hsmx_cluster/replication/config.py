@@ -10,7 +10,7 @@ from pathlib import Path
 from ..errors import ConfigError, cause_of
 from ..linux import file_io
 from ..sentence import Sentence
-from ..settings.values import Json, read, write
+from ..values import Json, read, write
 from .scope import Scope
 
 #: Largest file of credentials, bytes.

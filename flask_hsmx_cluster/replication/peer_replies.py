@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Annotated, Any, NotRequired, TypedDict
 
+from .. import values
 from ..errors import RequestRefused
 from ..sentence import Sentence, printable_only
-from ..settings import values
-from ..settings.values import Constraint, Integer, Json, PortNumber, matches, max_length, printable
+from ..values import Constraint, Integer, Json, PortNumber, matches, max_length, printable
 from .scope import MAX_TABLES
 
 

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 from ..errors import ClusterError, Finding, cause_of
 from ..peer.http_client import PeerRoute
 from ..sentence import Sentence, joined
-from ..settings.values import PortNumber, Text, between, matches, max_length, printable, read
+from ..values import PortNumber, Text, between, matches, max_length, printable, read
 from .peer_replies import record
 from .scope import MAX_TABLES
 from .table_schema import Layout, differences

@@ -22,7 +22,7 @@ from psycopg.conninfo import make_conninfo
 
 from ..errors import ChecksFailed
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 from .access import (
     PEER_CERTIFICATE,
     checked_addresses,

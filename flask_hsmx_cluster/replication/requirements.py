@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ..errors import Finding, blocking_first, cause_of
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 from . import table_checks
 from .access import checked_addresses, present_access
 from .connections import Connection, failures, fetch_one

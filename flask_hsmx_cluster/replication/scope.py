@@ -30,7 +30,7 @@ from typing import Annotated, Any, Literal, get_args
 
 from ..errors import ConfigError, Finding
 from ..sentence import keys_in, restored
-from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, read, write
+from ..values import OMIT_DEFAULT, REQUIRED, Json, max_length, read, write
 
 Kind = Literal["shared", "bulk", "local"]
 

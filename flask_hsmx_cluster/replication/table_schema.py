@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 from ..errors import Finding
 from ..sentence import Sentence, joined, printable_only
-from ..settings.values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
+from ..values import OMIT_DEFAULT, REQUIRED, Json, max_length, printable, read, write
 from .scope import MAX_COLUMNS, digest
 
 #: Types whose values all fit into those after them.

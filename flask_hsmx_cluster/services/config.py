@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from typing import Annotated, Any, TypeVar
 
 from ..errors import ConfigError
-from ..settings.values import REQUIRED, Json, JsonConfig
+from ..values import REQUIRED, Json, JsonConfig
 
 #: When a hook is called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")

@@ -25,7 +25,7 @@ from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..logs import Trouble
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 from .conntrackd_config import (
     HELD_S,
     TABLE,

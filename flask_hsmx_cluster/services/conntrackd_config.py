@@ -14,7 +14,7 @@ from typing import Any
 
 from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
 from ..sentence import Sentence
-from ..settings.values import Address
+from ..values import Address
 
 #: UDP port of conntrackd, its own default.
 UDP_PORT = 3780

@@ -13,7 +13,7 @@ from ..agent.cluster import Cluster
 from ..files.config import STEPS_SOCKET
 from ..linux.virtual_mac import device_name
 from ..settings.model import Settings
-from ..settings.values import write
+from ..values import write
 from .config import GuestCheck, ServicesConfig
 
 #: Where Debian has its daemons, which are not in everybody's path.

@@ -19,7 +19,7 @@ from typing import Any
 from ..errors import ClusterError, cause_of
 from ..linux import nftables
 from ..linux.nftables import checked_address, checked_port, run
-from ..settings.values import Address
+from ..values import Address
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from ..errors import Finding
 from ..sentence import Sentence
-from .values import Interface
+from ..values import Interface
 
 #: A network port as the verb ``ports`` describes it.
 Port = Mapping[str, Any]

@@ -27,9 +27,9 @@ from ..cli.base import (
     say,
 )
 from ..errors import ChecksFailed, Finding
+from ..values import Json
 from ..verbs import CONFIRM_TIME, VERBS
 from . import differences, fields, parsing
-from .values import Json
 
 
 def save_change(change: Callable[[Json], Json], as_json: bool, confirm_within: int | None = None) -> None:

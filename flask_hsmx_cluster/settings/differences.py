@@ -9,9 +9,9 @@ from typing import NamedTuple
 from ..interfaces.config import MAX_ADDRESSES
 from ..notify.config import shown_address
 from ..sentence import Sentence, joined
+from ..values import Json
 from .addressing import Port, address_fault, own_addresses
 from .model import STALE_WAIT_S
-from .values import Json
 
 #: In place of a line that one of two settings lacks.
 ABSENT = "–"

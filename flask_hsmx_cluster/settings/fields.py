@@ -12,10 +12,10 @@ from typing import Any
 
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..translate import gettext as _
+from ..values import Address, AnyNetwork, Interface, Json
 from . import parsing
 from .addressing import address_fault
 from .model import MAX_REFERENCES
-from .values import Address, AnyNetwork, Interface, Json
 
 #: Longest address of the peer, characters.
 ADDRESS_MAX = 64

@@ -11,12 +11,12 @@ from ..alarms import Alarm
 from ..errors import RequestRefused
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence, joined
+from ..values import Json
 from . import differences
 from .model import Settings, to_dict
 from .revisions import Revision
 from .sync import SettingsSync
 from .trial import Trials
-from .values import Json
 
 DELIVER_INTERVAL_S = 5.0
 RETRIED = Sentence("The agent retries automatically every few seconds.")

@@ -17,7 +17,7 @@ from ..networks.config import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Netw
 from ..notify.config import MAX_TARGETS, Target
 from ..pppoe.config import MAX_CONNECTIONS, Connection
 from ..sentence import Sentence
-from .values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
+from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
 
 LinkKind = Literal["sync", "backup", "service"]
 #: Bounds of the advanced settings: (lowest, default, highest).

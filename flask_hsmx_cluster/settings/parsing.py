@@ -17,7 +17,7 @@ from ipaddress import IPv4Address, ip_address, ip_interface
 
 from ..networks.config import MAX_ALIASES
 from ..translate import gettext as _
-from .values import Address, Interface
+from ..values import Address, Interface
 
 #: Longest address or range, including prefix and port, characters.
 MAX_ADDRESS_LENGTH = 120

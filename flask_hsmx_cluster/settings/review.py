@@ -21,11 +21,11 @@ from flask import abort, make_response, request, url_for
 
 from ..errors import ClusterError
 from ..translate import gettext as _
+from ..values import Json
 from ..web.forms import ActionForm
 from ..web.page import call, page, ports, show_message
 from . import differences
 from .model import CONFIRM_WITHIN_S, from_dict, to_dict
-from .values import Json
 
 WITHIN_S = CONFIRM_WITHIN_S[1]
 

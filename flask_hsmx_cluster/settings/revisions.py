@@ -26,10 +26,10 @@ from typing import Annotated, Any
 from ..errors import ClusterError
 from ..heartbeat.topology import Key
 from ..sentence import Sentence
+from ..values import REQUIRED, Constraint, Json, Text, between, read
 from .model import Settings
 from .model import from_dict as settings_from_dict
 from .model import to_dict as settings_to_dict
-from .values import REQUIRED, Constraint, Json, Text, between, read
 
 #: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
 MAX_NUMBER = 2**31 - 1

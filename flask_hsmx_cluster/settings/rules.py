@@ -16,6 +16,7 @@ from ..notify import rules as notify_rules
 from ..pppoe import config as pppoe_config
 from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
+from ..values import Address
 from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, Port, address_fault, bad_address, overlap, own_addresses
 from .model import (
     ANNOUNCE_REFRESH_S,
@@ -31,7 +32,6 @@ from .model import (
     LinkEnd,
     Settings,
 )
-from .values import Address
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
 _BOUNDS = {

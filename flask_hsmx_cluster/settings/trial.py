@@ -30,11 +30,11 @@ from ..errors import ClusterError, RequestRefused
 from ..linux.clock import Moment, boot_time_s
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
+from ..values import Json, between, read
 from . import differences, revisions
 from .model import CONFIRM_WITHIN_S, Settings, to_dict
 from .revisions import Heads, Revision
 from .sync import SettingsSync
-from .values import Json, between, read
 
 log = logging.getLogger(__name__)
 JOB = "unconfirmed settings"

@@ -13,8 +13,8 @@ from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, Requ
 from ..sentence import joined
 from ..settings import model, review, rules
 from ..settings.fields import NamedEntries
-from ..settings.values import Json
 from ..translate import gettext as _
+from ..values import Json
 from .access import needs
 from .forms import RevisionForm
 from .page import Answer, call, demand, http_status, page, ports, say_saved, show_message

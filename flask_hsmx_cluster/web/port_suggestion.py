@@ -9,8 +9,8 @@ from typing import Any
 
 from flask import request
 
-from ..settings.values import Address, Interface
 from ..translate import gettext as _
+from ..values import Address, Interface
 
 
 @dataclass(frozen=True)

@@ -18,8 +18,8 @@ from ...renewal.guide import Guide
 from ...sentence import Sentence, keys_in, restored
 from ...settings.model import Settings
 from ...settings.revisions import Revision
-from ...settings.values import Json, read, write
 from ...user import cleaned
+from ...values import Json, read, write
 from .sqlite import StoreFile, damaged
 
 Row = TypeVar("Row", bound=m.Base)

@@ -25,7 +25,7 @@ from ...linux.clock import Moment, machine_boot_id, wall_time
 from ...logs import Trouble
 from ...sentence import Sentence
 from ...settings.revisions import Heads, Revision, RevisionRefused
-from ...settings.values import Json, PortNumber, between, max_length
+from ...values import Json, PortNumber, between, max_length
 from .. import event_log
 from ..config import AgentConfig
 from .attribution import Attribution

@@ -14,7 +14,7 @@ from ...alarms import Alarm
 from ...errors import ClusterError, RequestRefused
 from ...peer.rpc import PeerRPC
 from ...sentence import Sentence
-from ...settings.values import Constraint, Json, between, matches, max_length
+from ...values import Constraint, Json, between, matches, max_length
 from ...verbs import MAX_ROWS
 from .. import peer_replies
 from ..events import events_between

@@ -11,8 +11,8 @@ import click
 
 from ...cli.base import Function, call, command, int_range, print_json, say
 from ...errors import DataConflict, RequestRefused
-from ...settings.values import Json
 from ...translate import format_time
+from ...values import Json
 from ...verbs import VERBS
 from ..cli import database
 from . import text as quarantine_words

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from flask_hsmx_cluster.rehearsal.sheet import Comparison, Failover, Outage, ServiceResult, Sheet
-from flask_hsmx_cluster.settings.values import Json
+from flask_hsmx_cluster.values import Json
 
 
 def sheet(number: int = 1, **changes: Any) -> Sheet:

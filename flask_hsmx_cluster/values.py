@@ -45,7 +45,7 @@ from typing import (
     overload,
 )
 
-from ..errors import ConfigError, cause_of
+from .errors import ConfigError, cause_of
 
 T = TypeVar("T")
 Json = dict[str, Any]
