@@ -193,8 +193,7 @@ class Etcd:
             raise NoAnswer(_error_text(error)) from None
         try:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            with _bounded(plain, self._step_s):
-                encrypted = context.wrap_socket(plain, server_hostname=host)
+            encrypted = context.wrap_socket(plain, server_hostname=host)  # its timeout bounds the whole handshake
         except BaseException as error:
             plain.close()
             if isinstance(error, ssl.SSLCertVerificationError):
