@@ -90,6 +90,7 @@ class Lan:
     def take_macs(self) -> None:
         """Record the MACs that the peer has signed in its latest message."""
         for port, report in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
+            # The same MAC again changes nothing, unless it may clear a conflict.
             if (report.mac != port.signed_mac or port.unsigned or port.conflict_mac) and any(report.mac):
                 port.signed(report.mac, self.core.now)
 

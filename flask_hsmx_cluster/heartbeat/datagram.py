@@ -174,7 +174,7 @@ class Codec:
         self._paths = defaultdict[int, _PathState](_PathState)
         self._counter = 0
         self._newest = 0
-        self._news = (b"", 0.0)  #: the body of the last message that was not stale, and when it came
+        self._last_fresh = (b"", 0.0)  #: the body of the last message that was not stale, and when it came
         self._packed: tuple[Heartbeat | None, bytes] = (None, b"")
 
     def encode(self, beat: Heartbeat, tag: int, now: float, response: bytes | None = None) -> bytes:
@@ -262,9 +262,9 @@ class Codec:
         if counter < self._newest:
             return True
         self._newest = counter
-        if body == self._news[0] and now - self._news[1] < _COPIES_WITHIN_S:
+        if body == self._last_fresh[0] and now - self._last_fresh[1] < _COPIES_WITHIN_S:
             return True
-        self._news = (body, now)
+        self._last_fresh = (body, now)
         return False
 
     def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
@@ -277,7 +277,7 @@ class Codec:
     def _accept(self, incarnation: bytes) -> None:
         self._peer_incarnation = incarnation
         self._challenge = self._challenges.draw()
-        self._newest, self._news = 0, (b"", 0.0)
+        self._newest, self._last_fresh = 0, (b"", 0.0)
         for path in self._paths.values():
             path.heard, path.heard_at = 0, 0.0
 

@@ -123,7 +123,7 @@ class NodeStore(RevisionLog):
         return cls(Path(config.state_dir) / FILE_NAME, config.node_name)
 
     @contextmanager
-    def _membership_session(self) -> Iterator[Session]:
+    def _invalidating_session(self) -> Iterator[Session]:
         """Open a transaction that changes a cached value, and clear the cache afterwards."""
         with self._lock:
             try:
@@ -172,7 +172,7 @@ class NodeStore(RevisionLog):
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
         """
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             identity = session.get(m.Identity, 1)
             if identity is None:
                 self._take_on(session, machine, macs)
@@ -192,7 +192,7 @@ class NodeStore(RevisionLog):
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
         """Make this machine a gateway of its own, with a new node id and no cluster."""
         self.forget_cluster()
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             session.execute(delete(m.Identity))
             session.execute(delete(m.IdentityMac))
             self._take_on(session, machine, macs)
@@ -246,7 +246,7 @@ class NodeStore(RevisionLog):
         with self._lock:
             retired = (*self.keys(), *self.retired_keys())
             try:
-                with self._membership_session() as session:
+                with self._invalidating_session() as session:
                     self._write_retired_keys(session, retired)
             except StoreError as error:
                 log.warning("That this gateway was replaced is not stored yet: %s", error.message)
@@ -273,7 +273,7 @@ class NodeStore(RevisionLog):
 
     def save_heads(self, heads: Heads, keys: Sequence[Key] | None = None) -> None:
         """Store the settings revisions, and the keys if given, in one transaction."""
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             self._write_heads(session, heads)
             if keys is not None:
                 self._write_keys(session, keys)
@@ -323,7 +323,7 @@ class NodeStore(RevisionLog):
 
     def forget_cluster(self) -> None:
         """Leave the cluster: its keys, settings and codes are gone. The node id and the events stay."""
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             for table in _CLUSTER_TABLES:
                 session.execute(delete(table))
             self._forget_trials(session)
@@ -347,7 +347,7 @@ class NodeStore(RevisionLog):
     ) -> None:
         """Store the agreed join, before the commit is sent to the peer."""
         self.forget_cluster()
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             session.add(revision_row(revision))
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
@@ -358,7 +358,7 @@ class NodeStore(RevisionLog):
 
     def finish_joining(self, heads: Heads) -> None:
         """Put the agreed settings in force."""
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             self._write_heads(session, heads)
             session.execute(delete(m.Joining))
             self._note_user(session, heads.applied)
@@ -447,7 +447,7 @@ class NodeStore(RevisionLog):
 
     def set_pairing(self, state: PairingState | None) -> None:
         """Store the pairing code's state, or forget it."""
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             session.execute(delete(m.Pairing))
             if state is not None:
                 session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
@@ -478,7 +478,7 @@ class NodeStore(RevisionLog):
 
     def set_maintenance_until(self, until: Moment | None) -> None:
         """Store until when this gateway is in maintenance."""
-        with self._membership_session() as session:
+        with self._invalidating_session() as session:
             session.execute(delete(m.Maintenance))
             if until is not None:
                 session.add(m.Maintenance(id=1, **vars(until)))

@@ -89,7 +89,7 @@ def test_gateways_with_one_identity_that_are_not_told_apart_join(world: World) -
     """Both have one machine id, and the store knew no network card yet."""
     a, b = world.a, world.b
     (world.root / "B" / "machine-id").write_text("machine A")
-    with b.store._membership_session() as session:
+    with b.store._invalidating_session() as session:
         session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
     world.form()
     assert a.store.node_id != b.store.node_id and len(a.store.heads().applied.settings.nodes) == 2
