@@ -9,8 +9,7 @@ from pathlib import Path
 
 from tests.simulation.source import digest
 
-from . import chaos, data, failover, files, fuzz, guests, history, network, pages, simulation
-from .pairs import Former
+from . import chaos, data, failover, files, former, fuzz, guests, history, network, pages, simulation
 from .results import Results
 
 BENCHES = {
@@ -32,7 +31,7 @@ def main() -> int:
         help="measure anew; else the runs that this commit, or what is simulated, has had already count",
     )
     parser.add_argument("--seconds", type=float, default=fuzz.SECONDS, help="fuzz: time of each run (default: 300)")
-    parser.add_argument("--former", default="", metavar="COMMIT", help="failover: measure this commit, too, in turn")
+    parser.add_argument("--former", default="", metavar="COMMIT", help="failover, data: this commit, too, in turn")
     options = parser.parse_args()
     fuzz.SECONDS = options.seconds
     bench = BENCHES[options.name]
@@ -41,8 +40,8 @@ def main() -> int:
         parser.error(f"no such case: {', '.join(sorted(unknown))}; there are {', '.join(bench.UNITS)}")
     cases = cases or [case for case in bench.UNITS if not case.startswith("former_")]
     if options.former:
-        Former.commit = options.former
-        cases += [f"former_{case}" for case in cases if f"former_{case}" in bench.UNITS]
+        former.COMMIT = options.former
+        cases += [former.case(case) for case in cases if former.case(case) in bench.UNITS]
     source = digest() if bench is simulation else ""
     results = Results.of_this_source(options.name, bench.UNITS, options.again, source)
     try:

@@ -23,7 +23,7 @@ from sample_app.lab import LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.side import Side
 
-from . import data_lab, data_large
+from . import data_lab, data_large, former
 from .results import Results
 from .servers import Bare, numbered_tables, two_servers, two_sides
 from .stages import Figures, Run, Stage
@@ -216,22 +216,32 @@ STAGES = (
 
 #: Every case with its unit.
 UNITS = {case: unit for stage in STAGES for case, unit in stage.units.items()}
+UNITS |= {former.case(case): unit for stage in STAGES if stage.former for case, unit in stage.units.items()}
 
 
 def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -> None:
-    """Run what is missing of the wanted cases."""
+    """Run what is missing of the wanted cases, this commit and a former one in turn."""
     for stage in STAGES:
         wanted = [case for case in stage.units if case in cases]
         missing = (min(runs, long_runs) if stage.takes_long else runs) - min(map(results.count, wanted), default=runs)
         if not wanted or missing <= 0:
             continue
         try:
-            with stage.ready() as run:
+            with contextlib.ExitStack() as stack:
+                contenders = [stack.enter_context(stage.ready())]
+                if stage.former and former.case(wanted[0]) in cases:
+                    contenders.append(_of_former(stack.enter_context(stage.former())))
                 for _ in range(missing):
-                    figures = run()
-                    results.add(figures)
-                    shown = ", ".join(f"{case} {figure:.2f} {stage.units[case]}" for case, figure in figures.items())
-                    print(shown, file=sys.stderr, flush=True)
+                    for run in contenders:
+                        figures = run()
+                        results.add(figures)
+                        shown = ", ".join(f"{case} {figure:.2f} {UNITS[case]}" for case, figure in figures.items())
+                        print(shown, file=sys.stderr, flush=True)
+                    contenders.reverse()
         except (LabError, TimeoutError) as error:
             results.add_failure(wanted[0], str(error))
             print(f"{wanted[0]}: FAILED: {error}", file=sys.stderr)
+
+
+def _of_former(run: Run) -> Run:
+    return lambda: {former.case(case): figure for case, figure in run().items()}

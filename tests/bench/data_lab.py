@@ -21,6 +21,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
@@ -28,6 +29,7 @@ from sample_app.lab import Gateway, Lab, LabError, Seller, form, wait_for_roles
 from sample_app.lab.measure import Sale
 from sample_app.lab.postgres import PostgresServer
 
+from . import former
 from .contents import differing
 from .stages import Figures, Run, Stage
 from .writers import Connection, Writers
@@ -216,12 +218,14 @@ def _wait(done: Callable[[], object], why: str, timeout_s: float = 20) -> None:
 
 @contextlib.contextmanager
 def hotel(
-    fill: Callable[[Lab], None] = lambda _: None, synchronous: bool = True, formed_within_s: float = 20
+    fill: Callable[[Lab], None] = lambda _: None, synchronous: bool = True, formed_within_s: float = 20,
+    install: Callable[[Lab], None] = lambda _: None,
 ) -> Iterator[Hotel]:
-    """Give a pair; ``fill`` is called before it is formed."""
+    """Give a pair; ``install`` is called before it starts, and ``fill`` before it is formed."""
     with Lab(sync="switch", backup="switch", app=APP, postgres=True) as lab:
         for gateway in lab.gateways:
             gateway.environment["HSMX_CLUSTER_SYNCHRONOUS"] = str(synchronous)
+        install(lab)
         lab.start()
         for gateway in lab.gateways:  # The firmware makes its tables when it is asked for something first.
             with gateway.namespace.socket(socket.AF_INET, socket.SOCK_STREAM) as web:
@@ -235,8 +239,8 @@ def hotel(
 
 
 @contextlib.contextmanager
-def _active_lost(synchronous: bool) -> Iterator[Run]:
-    with hotel(synchronous=synchronous) as pair:
+def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: None) -> Iterator[Run]:
+    with hotel(synchronous=synchronous, install=install) as pair:
 
         def run() -> Figures:
             active = pair.ready()
@@ -279,8 +283,8 @@ def _belongs(kept: tuple[str, str, str], there: set[str], writers: Writers) -> b
 
 
 @contextlib.contextmanager
-def _passive_lost() -> Iterator[Run]:
-    with hotel() as pair:
+def _passive_lost(install: Callable[[Lab], None] = lambda _: None) -> Iterator[Run]:
+    with hotel(install=install) as pair:
 
         def run() -> Figures:
             active = pair.ready()
@@ -296,8 +300,8 @@ def _passive_lost() -> Iterator[Run]:
 
 
 @contextlib.contextmanager
-def _sync_cable_lost() -> Iterator[Run]:
-    with hotel() as pair:
+def _sync_cable_lost(install: Callable[[Lab], None] = lambda _: None) -> Iterator[Run]:
+    with hotel(install=install) as pair:
 
         def run() -> Figures:
             active = pair.ready()
@@ -330,11 +334,15 @@ def _peer_addresses(connection: Connection) -> set[str]:
     return {address for (address,) in found.fetchall()}
 
 
+def _stage(units: dict[str, str], ready: Callable[..., contextlib.AbstractContextManager[Run]]) -> Stage:
+    return Stage(units, ready, former=partial(ready, install=former.install))
+
+
 STAGES = (
-    Stage({"lost_acknowledged": "count", "missing_acknowledged": "count", "first_write": "ms",
-           "first_write_socket": "ms", "rejoin": "ms"}, lambda: _active_lost(synchronous=True)),
-    Stage({"quarantine_missing": "count", "quarantine_extra": "count", "quarantine_kept": "count",
-           "missing_asynchronous": "count", "rejoin_asynchronous": "ms"}, lambda: _active_lost(synchronous=False)),
-    Stage({"stall_passive_lost": "ms"}, _passive_lost),
-    Stage({"stall_sync_cable": "ms", "stall_sync_cable_back": "ms", "lost_sync_cable": "count"}, _sync_cable_lost),
+    _stage({"lost_acknowledged": "count", "missing_acknowledged": "count", "first_write": "ms",
+            "first_write_socket": "ms", "rejoin": "ms"}, partial(_active_lost, synchronous=True)),
+    _stage({"quarantine_missing": "count", "quarantine_extra": "count", "quarantine_kept": "count",
+            "missing_asynchronous": "count", "rejoin_asynchronous": "ms"}, partial(_active_lost, synchronous=False)),
+    _stage({"stall_passive_lost": "ms"}, _passive_lost),
+    _stage({"stall_sync_cable": "ms", "stall_sync_cable_back": "ms", "lost_sync_cable": "count"}, _sync_cable_lost),
 )

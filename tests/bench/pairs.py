@@ -12,8 +12,8 @@ from typing import Protocol
 
 from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.topology import CableKind
-from tests.upgrade.installation import Installation, take_out
 
+from . import former
 from .data_lab import APP
 
 _FIRST_REQUEST = "import urllib.request as r; r.urlopen('http://127.0.0.1/login')"
@@ -119,18 +119,13 @@ class OursWithData(Ours):
 class Former(Ours):
     """Ours as it was at another commit."""
 
-    commit = ""
-
     def __init__(self, lab: Lab, heartbeat_ms: int) -> None:
-        source = take_out(Former.commit, lab.directory / "former")
-        for gateway in lab.gateways:
-            gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
-            Installation(gateway).begin(source)
+        former.install(lab)
         super().__init__(lab, heartbeat_ms)
 
     @staticmethod
     def case(name: str) -> str:
-        return f"former_{name}"
+        return former.case(name)
 
 
 class FormerWithData(Former):
@@ -138,7 +133,7 @@ class FormerWithData(Former):
 
     @staticmethod
     def case(name: str) -> str:
-        return f"former_{name}_data"
+        return former.case(f"{name}_data")
 
 
 class Keepalived:

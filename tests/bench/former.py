@@ -1,0 +1,21 @@
+"""Another commit of the project, measured in turn with this one: ``--former COMMIT``."""
+
+from __future__ import annotations
+
+from sample_app.lab import Lab
+from tests.upgrade.installation import Installation, take_out
+
+COMMIT = ""
+
+
+def install(lab: Lab) -> None:
+    """Give both gateways that commit's package and firmware, before they start."""
+    source = take_out(COMMIT, lab.directory / "former")
+    for gateway in lab.gateways:
+        gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
+        Installation(gateway).begin(source)
+
+
+def case(name: str) -> str:
+    """Return what a case is called with that commit."""
+    return f"former_{name}"
