@@ -13,6 +13,7 @@ VIEWS: dict[str, dict[str, Any]] = {
 
 #: Texts whose contrast with the nearest background below them is less than WCAG AA asks for.
 _FAINT = """() => {
+  for (const one of document.getAnimations()) if (one instanceof CSSTransition) one.finish(); // no colour in between
   const canvas = document.createElement("canvas").getContext("2d", { willReadFrequently: true });
   const rgba = (color) => {
     canvas.clearRect(0, 0, 1, 1); canvas.fillStyle = color; canvas.fillRect(0, 0, 1, 1);

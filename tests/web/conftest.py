@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from flask.testing import FlaskClient
 from jinja2 import FileSystemBytecodeCache, StrictUndefined
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.verbs import VERBS
 
 from .fake_agent import FakeAgent
 
@@ -25,7 +27,9 @@ def socket_path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def agent(socket_path: Path) -> Iterator[FakeAgent]:
+def agent(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
+    for name, verb in VERBS.items():  # these tests run at the lowest priority, and may stand still for seconds
+        monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
     with FakeAgent().listening(socket_path) as agent:
         yield agent
 

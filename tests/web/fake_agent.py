@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
+from flask_hsmx_cluster.agent.control_server import MAX_WAITING
 from flask_hsmx_cluster.alarms import next_step
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
@@ -454,6 +455,7 @@ class FakeAgent(RehearsalVerbs):
 
         class Server(socketserver.ThreadingUnixStreamServer):
             daemon_threads = True
+            request_queue_size = MAX_WAITING
 
         with Server(str(path), Handler) as server:
             thread = threading.Thread(target=server.serve_forever, args=(0.02,))
