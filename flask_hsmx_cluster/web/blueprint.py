@@ -13,6 +13,7 @@ from ..history import web as history_web
 from ..interfaces import web as interfaces_web
 from ..networks import web as networks_web
 from ..notify import web as notify_web
+from ..peer import web as peer_web
 from ..pppoe import web as pppoe_web
 from ..rehearsal import web as rehearsal_web
 from ..renewal import web as renewal_web
@@ -36,8 +37,9 @@ def create_blueprint() -> Blueprint:
     blueprint.after_request(_add_security_headers)
     blueprint.context_processor(_template_names)
     for module in (
-        views, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web, firewall_web,
-        pppoe_web, notify_web, rehearsal_web, renewal_web, api, replication_web, openapi, monitoring, peer,
+        views, peer_web, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web,
+        firewall_web, pppoe_web, notify_web, rehearsal_web, renewal_web,
+        api, replication_web, openapi, monitoring, peer,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

@@ -1,4 +1,4 @@
-"""The cluster's own pages: status, joining, leaving, failover, guarantees. Each works without JavaScript."""
+"""The status page's updates, its actions on the role, and the guarantees."""
 
 from __future__ import annotations
 
@@ -6,24 +6,17 @@ import gzip
 import time
 from typing import Any
 
-from flask import Blueprint, Response, current_app, jsonify, make_response, redirect, render_template, request, url_for
+from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
 from ..decision.bounds import Site
-from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError
 from ..extension import state
-from ..sentence import joined
-from ..settings import fields, rules
-from ..settings import model as settings
-from ..settings.web import preflight
 from ..text import promise as promise_words
 from ..text import status as words
 from ..translate import gettext as _
 from . import forms, handover, live
-from . import page as web_page
 from .access import needs
-from .form_fields import Ports
 from .page import Answer, call, demand, http_status, json_error, page, show_message, status_context, wants_json
-from .port_suggestion import proposed_port
 
 #: Parts of the status that an open page keeps current, each a template in ``parts/``.
 PARTS = (
@@ -41,19 +34,10 @@ def register(blueprint: Blueprint) -> None:
     """Add the routes to a blueprint."""
     for path, view, method in (
         ("/status.json", status_json, "GET"),
-        ("/create", create_page, "GET"),
-        ("/create", create, "POST"),
-        ("/join", join_page, "GET"),
-        ("/join", join, "POST"),
-        ("/pairing-code", pairing_code, "POST"),
         ("/failover", failover_page, "GET"),
         ("/failover", failover, "POST"),
         ("/maintenance", maintenance_page, "GET"),
         ("/maintenance", maintenance, "POST"),
-        ("/leave", leave_page, "GET"),
-        ("/leave", leave, "POST"),
-        ("/replace", replace_page, "GET"),
-        ("/replace", replace, "POST"),
         ("/take-over", take_over_page, "GET"),
         ("/take-over", take_over, "POST"),
         ("/promise", promise, "GET"),
@@ -130,119 +114,6 @@ def _parts(status: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
             "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names}}
 
 
-# ---- forming ----
-
-
-@needs("administer")
-def create_page() -> Answer:
-    """Ask for the settings of a new cluster."""
-    if _formed():
-        return redirect(url_for(".index"))
-    ports = web_page.ports()
-    proposal = proposed_port(ports)
-    data = {"vip0": {"port": proposal.port}} if proposal else {}
-    return _create_page(forms.SettingsForm(formdata=None, data=data), ports)
-
-
-@needs("administer")
-def create() -> Answer:
-    """Create a cluster, and show the code for the other gateway."""
-    held = call("settings")
-    if held["formed"]:
-        return redirect(url_for(".index"))
-    ports = web_page.ports()
-    form = forms.SettingsForm()
-    form.offer(ports, own_id=held["node_id"])
-    if not form.validate_on_submit():
-        return _create_page(form, ports, 422)
-    wanted = form.to_settings("", [{"node_id": held["node_id"], "name": call("status")["node"]["name"]}])
-    try:
-        if form.attach(rules.check(settings.from_dict(wanted), {held["node_id"]: ports})):
-            return _create_page(form, ports, 422)
-        if request.form.get("action") == "check":
-            return _create_page(form, ports, checklist=preflight(form, wanted))
-        answer = call("create", settings=wanted)
-    except ChecksFailed as error:
-        form.attach(error.findings)
-        return _create_page(form, ports, 422)
-    except AgentUnavailable:
-        raise
-    except ClusterError as error:
-        form.attach([Finding(error.code, error.message, error.remedy)])
-        return _create_page(form, ports, http_status(error))
-    return _pairing_page(answer)
-
-
-def _create_page(form: forms.SettingsForm, ports: Ports, code: int = 200, **extra: Any) -> tuple[str, int]:
-    if not form.own_id:
-        form.offer(ports, own_id=call("settings")["node_id"])
-    return page("create", form=form, ports=ports, proposal=proposed_port(ports), **extra), code
-
-
-@needs("administer")
-def pairing_code() -> Answer:
-    """Show a new code for the other gateway."""
-    demand(forms.ActionForm())
-    return _pairing_page(call("pairing_code"))
-
-
-def _pairing_page(answer: dict[str, Any]) -> Answer:
-    """Show a pairing code. It is in this answer only: in no cookie, address or log."""
-    response = make_response(page(
-        "pairing", code=answer["code"], expires_in_s=int(answer["expires_in_s"]), address=_own_address()))
-    response.headers["Cache-Control"] = "no-store"
-    return response
-
-
-def _own_address() -> str:
-    """Return this gateway's address on the sync link, to which the peer will connect."""
-    held = call("settings")
-    for link in held["settings"]["links"]:
-        if link["kind"] == "sync" and held["node_id"] in link["ends"]:
-            return words.bare(link["ends"][held["node_id"]]["address"])
-    return ""
-
-
-@needs("administer")
-def join_page() -> Answer:
-    """Ask for the other gateway's address and code."""
-    if _formed():
-        return redirect(url_for(".index"))
-    return _join_page(forms.JoinForm(formdata=None), web_page.ports())
-
-
-@needs("administer")
-def join() -> Answer:
-    """Join the other gateway's cluster."""
-    ports = web_page.ports()
-    form = forms.JoinForm()
-    form.offer(ports)
-    if not form.validate_on_submit():
-        return _join_page(form, ports, 422)
-    if request.form.get("action") == "check":
-        return _join_page(form, ports, checklist=preflight(form, None))
-    try:
-        answer = call("join", address=fields.peer(form.address.data), code=form.code.data, ends=form.ends())
-    except AgentUnavailable:
-        raise
-    except ChecksFailed as error:
-        form.attach(error.findings)
-        return _join_page(form, ports, 422)
-    except ClusterError as error:
-        field = "code" if isinstance(error, PairingFailed) else ""
-        form.attach([Finding(error.code, error.message, error.remedy, field)])
-        return _join_page(form, ports, http_status(error))
-    show_message(_("This gateway has joined the cluster of %(peer)s.", peer=answer["peer"]))
-    for finding in answer["findings"]:
-        show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
-    return redirect(url_for(".index"), 303)
-
-
-def _join_page(form: forms.JoinForm, ports: Ports, code: int = 200, **extra: Any) -> tuple[str, int]:
-    form.offer(ports)
-    return page("join", form=form, ports=ports, **extra), code
-
-
 # ---- actions: each says what it will do before it does it ----
 
 
@@ -283,38 +154,6 @@ def maintenance() -> Answer:
 
 
 @needs("administer")
-def leave_page() -> Answer:
-    """Say what leaving will do."""
-    return page("leave", status=call("status"))
-
-
-@needs("administer")
-def leave() -> Answer:
-    """Leave the cluster."""
-    form = forms.LeaveForm()
-    demand(form)
-    before = call("status")
-    return handover.perform(
-        lambda: words.left(before, call("leave", force=form.force.data)["peer_informed"]), of_gateway=True
-    )
-
-
-@needs("administer")
-def replace_page() -> Answer:
-    """Say what replacing the other gateway will do."""
-    return page("replace", form=forms.ReplaceForm(formdata=None), status=call("status"))
-
-
-@needs("administer")
-def replace() -> Answer:
-    """Forget the other gateway, and show a code for the one that takes its place."""
-    form = forms.ReplaceForm()
-    if not form.validate_on_submit():
-        return page("replace", form=form, status=call("status")), 422
-    return _pairing_page(call("replace"))
-
-
-@needs("administer")
 def take_over_page() -> Answer:
     """Show the risks of a forced takeover."""
     return page("take_over", form=forms.TakeOverForm(formdata=None), status=call("status"))
@@ -329,13 +168,6 @@ def take_over() -> Answer:
     call("take_over", by=form.by.data)
     show_message(_("This gateway is taking over the virtual IPs."))
     return redirect(url_for(".index"), 303)
-
-
-# ---- shared ----
-
-
-def _formed() -> bool:
-    return bool(call("settings")["formed"])
 
 
 # ---- guarantees ----
