@@ -278,8 +278,7 @@ class Replicator:
     def promote(self, term: int, until_s: float) -> dict[str, Any]:
         """Make this gateway the one that writes."""
         with self._promoting:
-            ready = self._promoter
-            connection = self.connection() if ready is None or ready.closed else ready
+            connection = self._warm_connection()
             sequences = self._sequences or Sequences(connection, self.setup.scope)
             try:
                 fork = promotion.promote(connection, sequences, term, until_s, self._applied)
@@ -292,7 +291,11 @@ class Replicator:
 
     def is_synchronous(self, term: int) -> dict[str, Any]:
         """Return the commit mode. PostgreSQL parses its configuration for that, so a promotion does not wait for it."""
-        return {"term": term, "synchronous": commit_mode.name(self.connection()) == SUBSCRIPTION}
+        with self._promoting:  # a new connection would take processor time from the first writes
+            return {"term": term, "synchronous": commit_mode.name(self._warm_connection()) == SUBSCRIPTION}
+
+    def _warm_connection(self) -> Connection:
+        return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
 
     def _warm_up(self, sequences: Sequences) -> None:
         """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
