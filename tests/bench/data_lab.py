@@ -50,6 +50,8 @@ IN_ORDER_WITHIN_S = 60.0
 LOOK_INTERVAL_S = 0.05
 #: What the survivor must have accepted before the other one comes back.
 MIN_ACCEPTED = 20
+#: The lab clears a dead gateway away only after the takeover, s: both gateways share processors and kernel.
+TIDY_AFTER_S = 0.5
 #: Ways of a rejoin; any other one reads all rows.
 REJOIN_WAYS = {"resume", "replace"}
 
@@ -251,7 +253,7 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                 time.sleep(random.uniform(0, 0.5))
                 if not synchronous:
                     pair.let_lag(active, random.choice((0, 0.2)))
-                at = pair.lab.faults.power_off(active)
+                at = pair.lab.faults.power_off(active, TIDY_AFTER_S)
                 pair.end_lag(active)
                 _wait(lambda: sum(sale.sent > at for sale in seller.sales()) > MIN_ACCEPTED,
                       f"{survivor} has accepted no sale")
