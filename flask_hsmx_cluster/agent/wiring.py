@@ -34,7 +34,7 @@ from ..replication.manager import ReplicationManager
 from ..replication.quarantine.admin import DataAdmin
 from ..sentence import Sentence
 from ..services.conntrack_monitor import ConntrackMonitor
-from ..services.manager import ServicesManager
+from ..services.manager import LOOK_JOB, SET_UP_JOB, ServicesManager
 from ..settings.manager import SettingsManager
 from ..settings.revisions import Heads
 from ..settings.sync import SettingsSync
@@ -87,7 +87,7 @@ class Agent(ABC):
     ) -> None:
         self._config, self._store, self._heartbeat, self._arbiter = config, store, heartbeat, arbiter
         self._job_report, self._soon, self._leave = job_report, soon, leave
-        self._seen_heads: Heads | None = None
+        self._woken_for: tuple[Heads | None, bool] = (None, False)
         self._cluster = Cluster(config, store, heartbeat, setter)
         self._rpc = PeerRPC(self._cluster, post)
         self._active = ActiveGateway(self._rpc, heartbeat.snapshot)
@@ -204,11 +204,12 @@ class Agent(ABC):
         return "in force"
 
     def _wake_dormant_jobs(self) -> None:
-        """New settings may give them work."""
-        if (heads := self._cluster.heads()) != self._seen_heads:
-            self._seen_heads = heads
-            self._soon(PREFERRED_JOB)
-            self._soon(PPPOE_JOB)
+        """New settings may give them work, and so may a services worker that has started."""
+        present = self._cluster.heads(), self._services is not None and self._services.needed()
+        if present != self._woken_for:
+            self._woken_for = present
+            for job in (PREFERRED_JOB, PPPOE_JOB, SET_UP_JOB, LOOK_JOB):
+                self._soon(job)
 
     def step_aside(self) -> None:
         """Release everything and stay out: heartbeats show that this gateway was replaced."""

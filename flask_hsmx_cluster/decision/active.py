@@ -67,7 +67,7 @@ class Active:
 
     def deadline(self) -> float:
         """Return when the next renewal or announcement is due, s."""
-        return min(self.next_renew, *self.announce_at[:1], NEVER)
+        return min(self.next_renew, self.announce_at[0] if self.announce_at else NEVER)
 
     def heard(self, beat: Heartbeat) -> None:
         core = self.core
@@ -131,7 +131,7 @@ class Active:
         """
         core, timing = self.core, self.core.plan.timing
         soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
-        if core.role is Role.ACTIVE and soon and not core.lapsed(core.now):
+        if soon and not core.lapsed(core.now):
             self._renew()
 
     def _renew(self) -> None:

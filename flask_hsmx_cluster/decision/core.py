@@ -214,13 +214,16 @@ class Core:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.lan.watch_health()
             self.active.watch_health()
-            self.preference.step()
-            self.active.renew_before_beat()
+            if self.plan.preferred:
+                self.preference.step()
+            if self.role is Role.ACTIVE:
+                self.active.renew_before_beat()
             self._beats += 1
             self.do(Send(MessageType.BEAT, self._beat_paths()))
         if self.now >= self.takeover.timeout_at:
             self.takeover.timed_out()
-        self.data.step()
+        if self.plan.data:
+            self.data.step()
         if self.now >= self.restart.timeout_at:
             self.restart.data_kept(events.DataKept(False))
         if self.active.handover:
@@ -242,8 +245,9 @@ class Core:
             return NEVER
         handover_at = handover.next_at if handover else NEVER
         arbiter_at = self.arbiter.deadline() if self.arbiter.use else NEVER
-        others = (self.data.deadline(), self.takeover.timeout_at, self.restart.timeout_at, arbiter_at)
-        return max(self.now, min(self._next_beat, role.deadline(), handover_at, *others))
+        data_at = self.data.deadline() if self.plan.data else NEVER
+        return max(self.now, min(self._next_beat, role.deadline(), handover_at, arbiter_at, data_at,
+                                 self.takeover.timeout_at, self.restart.timeout_at))  # fmt: skip
 
     def ran_late(self, gap_s: float, now: float) -> list[Effect]:
         """Distrust all timers and listen again after the loop was frozen, starved or suspended.
@@ -370,7 +374,8 @@ class Core:
         ):
             self.passive.peer_passive_since = self.now
         if self.role is Role.ACTIVE:
-            self.data.go_on_alone()
+            if self.plan.data:
+                self.data.go_on_alone()
             self.active.heard(beat)
         else:
             self.passive.heard(beat)
@@ -479,7 +484,7 @@ class Core:
         """Send our heartbeat on receiving the peer's if it is due soon, so that one wake-up serves both.
 
         Waking up costs ten times as much as the work itself. The first sender wakes twice, so the next heartbeat is
-        slightly early and the gateways take turns.
+        slightly early and the gateways may take turns. A longer lead would hide packet loss from the peer's estimate.
         """
         interval_s = self.plan.timing.interval_s
         if self._next_beat - self.now < interval_s / 2:

@@ -5,9 +5,9 @@ All times are seconds of the boot clock (CLOCK_BOOTTIME), handed in as arguments
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
-from functools import cached_property
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from ..sentence import Sentence
@@ -216,7 +216,7 @@ class Heartbeat:
     ports: tuple[PortReport, ...] = ()
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Timing:
     """Intervals, in seconds, derived from the advanced settings."""
 
@@ -229,38 +229,29 @@ class Timing:
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
-    @cached_property
-    def suspect_s(self) -> float:
-        """Silence on all paths that starts a probe round: a quarter of an interval past the expected beat.
+    #: Silence on all paths that starts a probe round. It may come early: it costs five small packets, and any answer
+    #: ends it.
+    suspect_s: float = field(init=False)
+    renew_s: float = field(init=False)  #: period of lease renewals
+    path_down_s: float = field(init=False)  #: silence after which one path is shown as down while others work
+    late_s: float = field(init=False)  #: a loop that woke this much later than it asked for trusts none of its timers
 
-        A suspicion costs five small packets and any answer ends it, so it may come early.
-        """
-        return self.interval_s * 1.25 + 0.005
+    def __post_init__(self) -> None:
+        derive = partial(object.__setattr__, self)  # fields, because each heartbeat reads them many times
+        derive("suspect_s", self.interval_s * 1.25 + 0.005)
+        derive("renew_s", self.lease_s / 4)
+        derive("path_down_s", max(10 * self.interval_s, 1.0))
+        derive("late_s", self.lease_s / 2)
 
-    @cached_property
-    def renew_s(self) -> float:
-        """Period of lease renewals."""
-        return self.lease_s / 4
-
-    @cached_property
-    def path_down_s(self) -> float:
-        """Silence after which one path is shown as down while others work."""
-        return max(10 * self.interval_s, 1.0)
-
-    @cached_property
+    @property
     def proof_s(self) -> float:
         """How long an active gateway renews after the last proof that it may, where an arbiter is required."""
         return max(self.lease_s / 2, 8 * self.interval_s)
 
-    @cached_property
+    @property
     def give_up_s(self) -> float:
         """Time after that proof by which its addresses are gone, even if its agent is dead or frozen."""
         return self.proof_s + self.lease_s + grace_s(self.lease_s)
-
-    @cached_property
-    def late_s(self) -> float:
-        """A loop that woke this much later than it asked for trusts none of its timers."""
-        return self.lease_s / 2
 
 
 @dataclass(frozen=True)
@@ -277,7 +268,7 @@ class Path:
     direct: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Plan:
     """The settings that the core needs.
 

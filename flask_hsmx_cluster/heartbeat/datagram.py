@@ -15,7 +15,7 @@ from __future__ import annotations
 import hmac
 import secrets
 import struct
-from collections import Counter, OrderedDict, defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
@@ -111,7 +111,7 @@ class _PathState:
     heard_at: float = 0.0
     #: the challenge heard last; per path, so that a recording played on one does not spoil the proof on another
     response: bytes = bytes(8)
-    sent: OrderedDict[int, float] = field(default_factory=OrderedDict)
+    sent: dict[int, float] = field(default_factory=dict)
 
 
 @lru_cache(maxsize=8)  # OpenSSL takes longer to set a key up than to sign
@@ -186,7 +186,7 @@ class Codec:
         self._counter += 1
         path.sent[self._counter] = now
         if len(path.sent) > _RTT_RING:
-            path.sent.popitem(last=False)
+            del path.sent[next(iter(path.sent))]
         age_us = min(int((now - path.heard_at) * 1e6), 0xFFFFFFFF) if path.heard else 0
         if beat is not self._packed[0]:
             self._packed = (beat, _pack_body(beat))  # once for all paths of a volley

@@ -126,8 +126,8 @@ def find_managers(
 def _running(root: Path) -> set[str]:
     """Return which daemons run. Their processes are seen where /proc hides none; else their control groups are."""
     found = set()
-    for path in islice(_entries(root / "proc"), MAX_PROCESSES):
-        if path.name.isdecimal() and (daemon := _DAEMONS.get(_text(path / "comm").strip())):
+    for entry in islice(_entries(root / "proc"), MAX_PROCESSES):
+        if entry.name.isdecimal() and (daemon := _DAEMONS.get(_text(f"{entry.path}/comm").strip())):
             found.add(daemon)
     for daemon in set(_DAEMONS.values()) - found:
         if _text(root / f"sys/fs/cgroup/system.slice/{daemon}.service/cgroup.procs").strip():
@@ -239,20 +239,19 @@ def _pairs(text: str) -> Iterator[tuple[str, str]]:
 def _files(root: Path, patterns: Sequence[str]) -> Iterator[Path]:
     for pattern in patterns:
         folder, _, name = pattern.rpartition("/")
-        entries = sorted(islice(_entries(root / folder), MAX_FILES))
+        entries = sorted(map(Path, islice(_entries(root / folder), MAX_FILES)))
         yield from (path for path in entries if path.match(name))
 
 
-def _entries(folder: Path) -> Iterator[Path]:
+def _entries(folder: Path) -> Iterator[os.DirEntry[str]]:
     try:
         with os.scandir(folder) as entries:
-            for entry in entries:
-                yield Path(entry.path)
+            yield from entries
     except (OSError, ValueError):  # a name with a NUL in it
         return
 
 
-def _text(path: Path) -> str:
+def _text(path: Path | str) -> str:
     """Return the beginning of a regular file; "" for anything else, so that no pipe or device is waited for."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import select
 import socket
 
-_LONGEST = 2048
+#: Bytes read of a packet. Every message fits, and Python allocates up to 512 bytes without the C library.
+_LONGEST = 448
 
 
 class Inbox:

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from ..agent.cluster import Cluster
-from ..agent.manager import START_TIMEOUT_S, WorkerManager, problem_status
+from ..agent.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager, problem_status
 from ..agent.scheduler import Periodic
 from ..agent.workers import ServicesProcess
 from ..alarms import Alarm, AlarmRegistry
@@ -29,10 +29,9 @@ from .participant_config import (
     stated_by,
 )
 
+SET_UP_JOB, LOOK_JOB = "services: set-up", "services: look"
 SET_UP_INTERVAL_S = 2.0
 LOOK_INTERVAL_S = 1.0
-#: Replaces both periods if nothing follows the role, s. Waking up costs more than the work.
-IDLE_INTERVAL_S = 5.0
 LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
 MAX_SILENT_S = 90.0
@@ -59,8 +58,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def periodic_jobs(self) -> Periodic:
         return {
-            "services: set-up": (lambda: self._period_s(SET_UP_INTERVAL_S), self.set_up),
-            "services: look": (lambda: self._period_s(LOOK_INTERVAL_S), self.look),
+            SET_UP_JOB: (lambda: self._period_s(SET_UP_INTERVAL_S), self.set_up),
+            LOOK_JOB: (lambda: self._period_s(LOOK_INTERVAL_S), self.look),
             **({"services: guests": (self._guests.every_s, self._guests.look)} if self._guests else {}),
         }
 
@@ -69,7 +68,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._client.follow
 
     def _period_s(self, period_s: float) -> float:
-        return period_s if self.needed() else IDLE_INTERVAL_S
+        return period_s if self.needed() else DORMANT_S
 
     def _first_set_up(self) -> None:
         self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)
@@ -90,6 +89,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             changed, self._client.follow = follow != self._client.follow, follow
             if changed and tell_loop:
                 afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
+            if not follow:
+                afterwards.callback(self.update_alarms)  # the other job is dormant
             return self._set_up(parts, within_s)
 
     def _parts(self) -> dict[str, Part]:

@@ -56,14 +56,17 @@ class RevisionLog(TermStore):
 
     def origin(self, digest: str) -> Origin:
         """Return who made a revision, as far as that is known."""
-        with self._session() as session:
+
+        def read(session: Session) -> Origin:
             rows = optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
-        return Origin(user.cleaned(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
+            return Origin(user.cleaned(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
+
+        return self._remember(f"origin {digest}", read)
 
     def note_origin(self, digest: str, origin: Origin) -> None:
         """Store who made a revision, unless that is known already or the revision is not kept."""
         if origin != Origin() and self.origin(digest) == Origin():
-            with self._session() as session:
+            with self._invalidating_session() as session:
                 if session.get(m.SettingsRevision, digest) is not None:
                     insert_optional(session, m.REVISION_ORIGINS, revision=digest, **vars(origin))
 

@@ -9,10 +9,10 @@ import errno
 import os
 import sqlite3
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from sqlalchemy import Column, create_engine, event, func, literal, or_, select
 from sqlalchemy.engine import Engine
@@ -24,6 +24,7 @@ from ... import models as m
 from ...errors import ClusterError
 from ...sentence import Sentence
 
+T = TypeVar("T")
 _STORAGE: dict[type, tuple[str, ...]] = {
     bool: ("integer",), int: ("integer",), float: ("real", "integer"), str: ("text",), bytes: ("blob",),
 }  # fmt: skip
@@ -53,6 +54,7 @@ class StoreFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._lock = threading.RLock()
+        self._remembered: dict[str, Any] = {}
         self._create_file()
         self._engine = _engine(path)
         try:
@@ -143,6 +145,25 @@ class StoreFile:
         """One transaction: all of it is on disk when the block has ended, or nothing."""
         with self._lock, self._errors(), Session(self._engine) as session, session.begin():
             yield session
+
+    @contextmanager
+    def _invalidating_session(self) -> Iterator[Session]:
+        """Open a transaction that changes a cached value, and clear the cache afterwards."""
+        with self._lock:
+            try:
+                with self._session() as session:
+                    yield session
+            finally:
+                self._remembered.clear()
+
+    def _remember(self, name: str, read: Callable[[Session], T]) -> T:
+        """Return a cached value, or read it. Every page and job needs these, and no other process writes them."""
+        with self._lock:
+            if name not in self._remembered:
+                with self._session() as session:
+                    self._remembered[name] = read(session)
+            found: T = self._remembered[name]
+            return found
 
 
 def _engine(path: Path) -> Engine:

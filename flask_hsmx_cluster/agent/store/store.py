@@ -8,11 +8,10 @@ from __future__ import annotations
 import hashlib
 import logging
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated
 from uuid import uuid4
 
 from sqlalchemy import delete, select
@@ -34,8 +33,6 @@ from .revision_log import RevisionLog
 from .sqlite import StoreError, damaged
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 FILE_NAME = "node.sqlite"
 #: Old revisions that are kept in addition to those in use.
@@ -111,7 +108,6 @@ class NodeStore(RevisionLog):
     def __init__(self, path: Path, node_name: str = "") -> None:
         self.node_name = node_name
         self._stored_peer: PeerFacts | None = None
-        self._remembered: Json = {}
         self.attribution = Attribution()
         self.recorded = 0  # events since the start, so that pollers need not read the disk
         self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
@@ -121,25 +117,6 @@ class NodeStore(RevisionLog):
     def open(cls, config: AgentConfig) -> NodeStore:
         """Return the node store in the state directory of a configuration."""
         return cls(Path(config.state_dir) / FILE_NAME, config.node_name)
-
-    @contextmanager
-    def _invalidating_session(self) -> Iterator[Session]:
-        """Open a transaction that changes a cached value, and clear the cache afterwards."""
-        with self._lock:
-            try:
-                with self._session() as session:
-                    yield session
-            finally:
-                self._remembered.clear()
-
-    def _remember(self, name: str, read: Callable[[Session], T]) -> T:
-        """Return a cached value, or read it. Every page and job needs these, and no other process writes them."""
-        with self._lock:
-            if name not in self._remembered:
-                with self._session() as session:
-                    self._remembered[name] = read(session)
-            found: T = self._remembered[name]
-            return found
 
     def check_integrity(self) -> None:
         """Read everything on which a membership depends.

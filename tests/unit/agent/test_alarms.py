@@ -71,4 +71,5 @@ def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
     service.propose(present["settings"], present["revision"])
     for _ in range(2):
         jobs["put settings in force"][1]()
-    assert woken == ["preferred gateway", "PPPoE: look"] and jobs["preferred gateway"][0]() == 5
+    assert woken == ["preferred gateway", "PPPoE: look", "services: set-up", "services: look"]
+    assert jobs["preferred gateway"][0]() == 5
