@@ -22,7 +22,7 @@ from ..replication.quarantine import web as quarantine_web
 from ..settings import web as settings_web
 from ..text import status as words
 from ..translate import TEMPLATE_NAMES
-from . import access, api, host_compatibility, monitoring, openapi, peer, views
+from . import access, api, host_compatibility, monitoring, openapi, relay, views
 
 
 def create_blueprint() -> Blueprint:
@@ -38,8 +38,8 @@ def create_blueprint() -> Blueprint:
     blueprint.context_processor(_template_names)
     for module in (
         views, peer_web, settings_web, history_web, quarantine_web, files_web, networks_web, interfaces_web,
-        firewall_web, pppoe_web, notify_web, rehearsal_web, renewal_web,
-        api, replication_web, openapi, monitoring, peer,
+        firewall_web, pppoe_web, notify_web, rehearsal_web, renewal_web, api, replication_web, openapi, monitoring,
+        relay,
     ):  # fmt: skip
         module.register(blueprint)
     return blueprint

@@ -32,7 +32,7 @@ class Fuzzed(Target):
         )
         HSMXCluster(app, permission=lambda action: False)
         self._app, self._asked = app, list[Any]()
-        self._agent = mock.patch("flask_hsmx_cluster.web.peer.state", lambda: SimpleNamespace(call=self._call))
+        self._agent = mock.patch("flask_hsmx_cluster.web.relay.state", lambda: SimpleNamespace(call=self._call))
         self._agent.start()
 
     def _call(self, verb: str, **arguments: Any) -> Any:
