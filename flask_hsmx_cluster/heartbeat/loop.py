@@ -252,7 +252,7 @@ class HeartbeatLoop:
             take_turn(self._runtime, due, now, ready)
             self._selector.carry_out()
             if now >= slow_at - (SLOW_EARLY_S if ready else 0):
-                slow_at = max(slow_at, now) + SLOW_TICK_S
+                slow_at = now + SLOW_TICK_S
                 notify.ping()
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:

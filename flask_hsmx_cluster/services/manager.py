@@ -32,6 +32,8 @@ from .participant_config import (
 SET_UP_JOB, LOOK_JOB = "services: set-up", "services: look"
 SET_UP_INTERVAL_S = 2.0
 LOOK_INTERVAL_S = 1.0
+#: Replaces both periods while only a missing conntrackd could give them work, s.
+ABSENT_INTERVAL_S = 5.0
 LOOK_TIMEOUT_S = 3.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
 MAX_SILENT_S = 90.0
@@ -68,7 +70,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._client.follow
 
     def _period_s(self, period_s: float) -> float:
-        return period_s if self.needed() else DORMANT_S
+        return period_s if self.needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
 
     def _first_set_up(self) -> None:
         self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)

@@ -244,7 +244,7 @@ class Machine:
             for reader in ready:
                 self._look_again(reader)
             if self.runtime is runtime and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
-                self._slow_at = max(self._slow_at, now) + SLOW_TICK_S
+                self._slow_at = now + SLOW_TICK_S
                 runtime.slow_tick(now)
                 if self.pings:
                     self.pings.tick(runtime, now)

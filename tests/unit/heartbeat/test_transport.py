@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.heartbeat.datagram import LONGEST
 from flask_hsmx_cluster.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
 from flask_hsmx_cluster.linux.inbox import Inbox
 
@@ -35,3 +36,13 @@ def test_a_socket_that_only_reports_errors_does_not_hold_the_loop() -> None:
 
     with Broken() as broken:
         assert Inbox(broken).take(DATAGRAMS_PER_TURN) == [] and len(asked) == DATAGRAMS_PER_TURN
+
+
+def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long() -> None:
+    frame = bytes(16 + LONGEST)  # with Ethernet's header and the length
+    sender, receiver = socket.socketpair(type=socket.SOCK_DGRAM)
+    with sender, receiver:
+        sender.send(frame)
+        sender.send(bytes(1500))
+        whole, cut = Inbox(receiver).take(2)
+    assert whole == frame and len(cut) > len(frame)

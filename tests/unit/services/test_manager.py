@@ -60,9 +60,15 @@ def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
     side, _link = side_of(world, conntrack="no-such-conntrackd")
     Path(side._cluster.config.state_dir, "conntrackd").mkdir()  # it has run here
     side.set_up(tell_loop=False)
-    side.look()
     (alarm,) = side.alarm_status()
     assert alarm["key"] == "conntrack" and "apt-get install conntrackd" in alarm["remedy"]
+
+
+@pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
+def test_its_jobs_sleep_unless_they_have_or_await_work(world: World, program: str, periods_s: list[int]) -> None:
+    side, _link = side_of(world, conntrack=program)
+    side.set_up(tell_loop=False)
+    assert [period_s() for period_s, _work in side.periodic_jobs().values()] == periods_s
 
 
 def test_where_nothing_follows_the_role_nothing_is_said(world: World) -> None:
