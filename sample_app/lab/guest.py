@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import itertools
+import logging
 import secrets
 import threading
 import time
@@ -16,6 +17,7 @@ from .internet import SITE, Internet, Record
 from .namespace import TIMEOUT_S, LabError, Namespace, run
 from .topology import Lab
 
+log = logging.getLogger(__name__)
 #: While it surfs, the guest loads a page of so many bytes this often, s.
 PAGE_BYTES, PAGE_INTERVAL_S = 2000, 0.05
 
@@ -115,7 +117,8 @@ class Guest:
                     self.logins_lost += 1
                 else:
                     self.pages += 1
-            except LabError:
+            except LabError as error:
+                log.warning("%s", error)
                 self.errors += 1
 
     def _request(self, address: str, path: str, form: bytes | None = None) -> tuple[int, str, bytes]:

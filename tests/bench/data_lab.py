@@ -52,6 +52,8 @@ LOOK_INTERVAL_S = 0.05
 MIN_ACCEPTED = 20
 #: The lab clears a dead gateway away only after the takeover, s: both gateways share processors and kernel.
 TIDY_AFTER_S = 0.5
+#: Cutting the power takes less than this, and a takeover more, s.
+CUT_S = 0.06
 #: Ways of a rejoin; any other one reads all rows.
 REJOIN_WAYS = {"resume", "replace"}
 
@@ -264,7 +266,8 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
             there, kept = pair.names(survivor, writers.first), pair.kept(active)
             quarantined = {name for _, _, name in kept}
             missing = clients.acknowledged() - there
-            figures = {"first_write": min(sale.answered for sale in clients.sales if sale.sent > at),
+            # The power is cut a moment after `at`, so the former active gateway may still have accepted a sale.
+            figures = {"first_write": min(sale.answered for sale in clients.sales if sale.answered > at + CUT_S),
                        "first_write_socket": min(each.end for each in writers.acknowledged if each.host == host)}
             if synchronous:
                 return {"lost_acknowledged": len(missing - quarantined), "missing_acknowledged": len(missing),
