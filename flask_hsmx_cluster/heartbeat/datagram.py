@@ -21,9 +21,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import lru_cache
 
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.hmac import HMAC
-
 from ..decision.model import (
     MAX_TERM,
     ArbiterUse,
@@ -114,15 +111,15 @@ class _PathState:
     sent: dict[int, float] = field(default_factory=dict)
 
 
-@lru_cache(maxsize=8)  # OpenSSL takes longer to set a key up than to sign
-def _keyed(key: bytes) -> HMAC:
-    return HMAC(key, SHA256())
+@lru_cache(maxsize=8)  # setting a key up takes longer than signing
+def _keyed(key: bytes) -> hmac.HMAC:
+    return hmac.new(key, digestmod="sha256")
 
 
 def _signature(key: bytes, data: bytes) -> bytes:
     signer = _keyed(key).copy()
     signer.update(data)
-    return signer.finalize()
+    return signer.digest()
 
 
 def is_signed(data: bytes, key: bytes) -> bool:
