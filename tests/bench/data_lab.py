@@ -31,6 +31,7 @@ from sample_app.lab.postgres import PostgresServer
 
 from . import former
 from .contents import differing
+from .phases import Phases
 from .stages import Figures, Run, Stage
 from .writers import Connection, Writers
 
@@ -245,6 +246,7 @@ def hotel(
 @contextlib.contextmanager
 def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: None) -> Iterator[Run]:
     with hotel(synchronous=synchronous, install=install) as pair:
+        phases = Phases()
 
         def run() -> Figures:
             active = pair.ready()
@@ -253,6 +255,7 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
             with pair.clients() as clients:
                 writers, seller = clients.writers, clients.seller
                 time.sleep(random.uniform(0, 0.5))
+                phases.wait(survivor)
                 if not synchronous:
                     pair.let_lag(active, random.choice((0, 0.2)))
                 at = pair.lab.faults.power_off(active, TIDY_AFTER_S)

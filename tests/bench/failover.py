@@ -22,7 +22,6 @@ from sample_app.lab import AddressWatch, ArpWatch, Gateway, LabError, Pinger
 from sample_app.lab.privileges import AGENT_UID
 from sample_app.lab.topology import CableKind
 
-from .data_lab import TIDY_AFTER_S
 from .pairs import Contender, Former, FormerWithData, Keepalived, Ours, OursWithData, Pair, running
 from .results import Results
 
@@ -64,7 +63,7 @@ def _power_off(case: str, heartbeat_ms: int) -> Callable[[Pair], Figures]:
     def measure(pair: Pair) -> Figures:
         active = ready_pair(pair, heartbeat_ms)
         with _pinging(pair) as pinger:
-            at = pair.lab.faults.power_off(active, TIDY_AFTER_S)
+            at = pair.power_off(active)
             outage_ms = _outage_ms(pinger, at, 1 + 5 * heartbeat_ms / 1000)
         pair.power_on(active)
         return {case: outage_ms}

@@ -14,7 +14,8 @@ from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.topology import CableKind
 
 from . import former
-from .data_lab import APP
+from .data_lab import APP, TIDY_AFTER_S
+from .phases import Phases
 
 _FIRST_REQUEST = "import urllib.request as r; r.urlopen('http://127.0.0.1/login')"
 
@@ -52,6 +53,9 @@ class Pair(Protocol):
     def restart(self, gateway: Gateway) -> None:
         """Start the daemon again on a machine that lives, if it does not run."""
 
+    def power_off(self, active: Gateway) -> float:
+        """Cut the power, and return when."""
+
     def power_on(self, gateway: Gateway) -> None:
         """Boot a machine that was without power."""
 
@@ -66,6 +70,7 @@ class Ours:
     def __init__(self, lab: Lab, heartbeat_ms: int) -> None:
         self.lab = lab
         self.addresses: tuple[str, ...] = (lab.virtual_ip, lab.virtual_ip6)
+        self._phases = Phases(heartbeat_ms)
         lab.start()
         if self.data:
             for gateway in lab.gateways:  # The firmware makes its tables when it is asked for something first.
@@ -98,6 +103,10 @@ class Ours:
     def restart(self, gateway: Gateway) -> None:
         if gateway.agent is None:
             gateway.start_agent()
+
+    def power_off(self, active: Gateway) -> float:
+        self._phases.wait(self.lab.other(active))
+        return self.lab.faults.power_off(active, TIDY_AFTER_S)
 
     def power_on(self, gateway: Gateway) -> None:
         self.lab.faults.power_on(gateway)
@@ -198,6 +207,9 @@ class Keepalived:
         for option in ("-p", "-r"):
             (gateway.directory / files[option]).unlink(missing_ok=True)
         gateway.agent = gateway.namespace.popen("keepalived", "-n", "-P", "-l", *options)
+
+    def power_off(self, active: Gateway) -> float:
+        return self.lab.faults.power_off(active, TIDY_AFTER_S)
 
     def power_on(self, gateway: Gateway) -> None:
         self.lab.faults.power_on(gateway, start=False)
