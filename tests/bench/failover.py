@@ -226,6 +226,10 @@ class _Stage:
     def run(self, scenario: Scenario, results: Results) -> None:
         try:
             figures = scenario.measure(self._prepare(scenario))
+            if scenario.fresh:
+                self.close()
+            else:
+                self._pair.ready()  # a gateway that still boots or resyncs would slow the next contender
         except LabError as error:
             self.close()
             (first, *_) = scenario.cases(self._contender)
