@@ -156,6 +156,26 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
 
 
+def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for gateway in (gateways.a, gateways.b):
+        gateway.execute(BILL)
+        subscriptions.publish(gateway.connection, MORE)
+    gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
+    checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
+    wait_for(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
+    subscribed = subscriptions.subscribed
+
+    def after_leaving(*arguments: Any) -> dict[tuple[str, str], bool]:
+        subscriptions.forget_subscriptions(gateways.b.connection)
+        return subscribed(*arguments)
+
+    monkeypatch.setattr(subscriptions, "subscribed", after_leaving)
+    assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
+    assert gateways.b.execute("SELECT id FROM bill") == [(1,)]
+
+
 def test_what_was_written_into_a_new_table_before_it_was_followed_is_kept_at_the_rejoin(gateways: TwoGateways) -> None:
     """It was in no slot: after a fail-over it stayed on one gateway, and nobody was told."""
     a, b = gateways.a, gateways.b
