@@ -376,6 +376,7 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         assert time.monotonic() < deadline
         time.sleep(0.5)
     time.sleep(1)
+    genuine_before = lab.a.call("status")["counters"]["sent"]
     before, memory = lab.b.call("status"), _rss_kb(lab.b)
     last = last_event(lab.b)
     sent = 0
@@ -391,7 +392,9 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         for key in after["counters"] if key.startswith("refused_")
     }  # fmt: skip
     print(f"{sent} hostile datagrams sent, refused {refused}, memory grew by {grown_kb} KB")
-    assert sum(refused.values()) > 0.99 * sent, (sent, refused)
+    accepted = after["counters"]["received"] - before["counters"]["received"]
+    assert accepted <= lab.a.call("status")["counters"]["sent"] - genuine_before
+    assert sum(refused.values()) > sent / 2, (sent, refused)  # a busy machine's kernel drops some
     for reason in ("malformed", "other_cluster", "bad_signature", "stranger", "replay", "unproven"):
         assert refused[f"refused_{reason}"] > 100, (reason, refused)
     assert roles(lab) == {"a": "passive", "b": "active"}
