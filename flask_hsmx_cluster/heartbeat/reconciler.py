@@ -105,7 +105,7 @@ class Reconciler:
 
     def lasting_stray(self, now: float) -> str:
         """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
-        if not self._strays:
+        if not self._strays:  # the usual case, checked every second
             return ""
         times = Counter(stray for at, stray in self._strays if now - at < RETURNS_WITHIN_S)
         return next((stray for stray, count in times.items() if count >= RETURNS), "")

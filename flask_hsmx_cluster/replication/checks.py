@@ -154,7 +154,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_shared(scope, table) for table in new):
             continue
-        if not any(now.name == stream.name and now.enabled for now in subscriptions.streams(connection)):
+        if not any(still.name == stream.name and still.enabled for still in subscriptions.streams(connection)):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with failures(Sentence("Replication of newly shared tables cannot be started")):
             for table in counterparts(connection, new).values():
