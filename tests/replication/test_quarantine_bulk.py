@@ -126,7 +126,7 @@ def test_many_rows_are_worked_on_in_batches_one_sweep_at_a_time_and_stopped(
     actions = work.sweep._actions
     work.sweep._actions = BulkActions(
         lambda verb, **more: counted(**more) if verb == "mark" else actions.ask(verb, **more),
-        actions.make, actions.ended)
+        actions.make, actions.record)
     found = work.do("discard")
     assert found["stopped"] and found["done"] == sum(sizes) == 3 * bulk.MARK_ROWS and found["total"] == 10_000
     work.sweep._actions = actions

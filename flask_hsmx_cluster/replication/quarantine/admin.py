@@ -233,10 +233,7 @@ class DataAdmin(Manager):
         return reply
 
     def _begin_bulk(self, action: str, only: Json) -> Json:
-        state = self._bulk.begin(action, _chosen(**only))
-        if state["under_way"]:
-            self._record_bulk(state)
-        return state
+        return self._bulk.begin(action, _chosen(**only))
 
     def _record_bulk(self, state: Json) -> None:
         self._cluster.store.record(*event(state))

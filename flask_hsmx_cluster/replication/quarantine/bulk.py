@@ -44,12 +44,12 @@ class BulkActions:
 
     :param ask: calls this gateway's replicator.
     :param make: reapplies rows on the active gateway, see :meth:`.view.QuarantineView.make_some`.
-    :param ended: receives the final state.
+    :param record: receives the final state, and before that the state of a job that outlasts :data:`PROMPT_S`.
     """
 
     ask: Ask
     make: Callable[[list[int]], dict[str, Any]]
-    ended: Callable[[dict[str, Any]], None]
+    record: Callable[[dict[str, Any]], None]
 
 
 class BulkJob(BackgroundTask):
@@ -81,7 +81,11 @@ class BulkJob(BackgroundTask):
             self._start(lambda: self._work(action, only), action=action, table=only.table, batch=only.batch,
                         chosen=len(only.ids), total=total)  # fmt: skip
         self._thread.join(PROMPT_S)
-        return self.state()
+        with self._lock:  # so that the start is never recorded after the end
+            state = self.state()
+            if state["under_way"]:
+                self._actions.record(state)
+        return state
 
     def stop(self) -> dict[str, Any]:
         """Stop after the current batch."""
@@ -100,8 +104,9 @@ class BulkJob(BackgroundTask):
         return {"stopped": self._stopping.is_set()}
 
     def _finish(self, **outcome: Any) -> None:
-        super()._finish(**outcome)
-        self._actions.ended(self.state())
+        with self._lock:
+            super()._finish(**outcome)
+            self._actions.record(self.state())
 
     def _mark_all(self, action: str, only: Filter) -> None:
         last = 0

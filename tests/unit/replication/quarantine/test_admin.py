@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from types import SimpleNamespace
 from typing import Any
 
@@ -38,11 +39,14 @@ class Link:
         self.waiting = waiting
         self.marked: list[int] = []
         self.conflict: DataConflict | None = None
+        #: Marking waits while a test holds it.
+        self.marking = threading.Lock()
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         self.asked.append((verb, arguments))
         if verb == "mark":
-            self.marked += arguments["ids"]
+            with self.marking:
+                self.marked += arguments["ids"]
         if verb == "make" and self.conflict is not None:
             raise self.conflict
         return {
@@ -133,7 +137,10 @@ def test_a_change_is_made_on_the_active_gateway_and_marked_where_it_lies(two: Tw
 
 
 @pytest.mark.parametrize(("asked", "lies"), [(A, A), (A, B), (B, A), (B, B)])
-def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(two: Two, asked: str, lies: str) -> None:
+def test_many_changes_are_made_on_the_active_gateway_and_marked_where_they_lie(
+    two: Two, asked: str, lies: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "PROMPT_S", 100.0)
     two.link[lies].waiting = 2
     verbs = two.verbs[asked]
     verbs.sweep("reapply", lies, upto=5)
@@ -149,7 +156,8 @@ def test_discarding_of_many_is_recorded_where_they_lie(
 ) -> None:
     monkeypatch.setattr(bulk, "PROMPT_S", 0.0)
     two.link[lies].waiting = 3
-    two.verbs[A].sweep("discard", lies, table="public.voucher", upto=5)
+    with two.link[lies].marking:
+        two.verbs[A].sweep("discard", lies, table="public.voucher", upto=5)
     assert within(10, lambda: len(two.events) == 2)
     assert [words[1:4] for words in two.events] == [
         ("discarded", "info", "Started to discard quarantined changes: 3; table public.voucher"),
@@ -163,8 +171,8 @@ def test_many_changes_wait_on_while_the_other_gateway_is_away(two: Two, monkeypa
     two.verbs[B].sweep("reapply", B, upto=5)
     assert within(10, lambda: not two.verbs[B].swept(B)["under_way"])
     assert two.verbs[B].swept(B)["error"] == "The other gateway does not answer." and two.link[B].marked == []
-    assert two.events[-1][1:4] == ("reapplied", "warning",
-                                   "Quarantined changes applied again: 0; the action then failed")
+    failed = ("reapplied", "warning", "Quarantined changes applied again: 0; the action then failed")
+    assert within(10, lambda: [words[1:4] for words in two.events[-1:]] == [failed])
 
 
 @pytest.mark.parametrize("answer", [{}, {"made": [9], "unfit": []}, {"made": ["1"], "unfit": []},
