@@ -25,7 +25,7 @@ from ..peer.http_client import PeerRoute
 from ..peer.rpc import PeerRPC
 from ..preflight.checks import routes_between
 from ..sentence import Sentence, joined
-from . import status
+from . import peer_replies
 from .config import Files, Tree, Way, way
 from .dry_run import DELETIONS_PART, MAX_DELETIONS
 from .preflight import LOGIN_REMEDY, host_key, login_problem
@@ -153,7 +153,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not sent its keys: %s", error.message)
             return
-        self._peer_facts = status.facts(answer.get("facts"))
+        self._peer_facts = peer_replies.facts(answer.get("facts"))
 
     def _facts(self) -> dict[str, str]:
         if not self._own:
@@ -162,7 +162,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
 
     def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        facts = status.facts(arguments.get("facts"))
+        facts = peer_replies.facts(arguments.get("facts"))
         own = self._facts()
         if facts != self._peer_facts:
             self._peer_facts = facts
@@ -210,7 +210,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return f"{count} reported"
 
     def _on_changed(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        incarnation, revision, trees = status.changes(arguments)
+        incarnation, revision, trees = peer_replies.changes(arguments)
         mark, self._mark = self._mark, (incarnation, revision)
         self._seen.changed(trees)
         if self._cluster.role() == "passive" and self._peer_facts:
@@ -221,7 +221,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                 self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
         return {}
 
-    def _pull(self, trees: status.Paths, repair: bool = False) -> None:
+    def _pull(self, trees: peer_replies.Paths, repair: bool = False) -> None:
         routes = [[route.local, route.remote] for route in self._routes()]
         self._worker.ask("pull", routes=routes, trees=trees, repair=repair)
 
@@ -286,12 +286,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         )  # fmt: skip
         if answer.get("role") != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
-        there = status.trees(answer.get("trees"))
+        there = peer_replies.trees(answer.get("trees"))
         self._seen.there = there
         return there
 
     def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        theirs, questions = status.trees(arguments.get("trees")), status.questions(arguments.get("questions"))
+        theirs, questions = peer_replies.trees(arguments.get("trees")), peer_replies.questions(arguments.get("questions"))
         found = self._look(theirs)
         here = {name: tree["digest"] for name, tree in found["trees"].items()}
         if self._cluster.role() == "active":

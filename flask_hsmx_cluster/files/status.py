@@ -1,23 +1,18 @@
-"""The status of both gateways' files, and the validation of the peer's reports."""
+"""The status of both gateways' files."""
 
 from __future__ import annotations
 
-import re
 import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..errors import RequestRefused
 from ..sentence import Sentence
-from .config import MAX_PATHS, MAX_TREES, is_inside
-from .ssh import public_key
 
 #: A tree that still differs after a pass is pulled again after this time, s.
 AGAIN_S = 10.0
 #: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
 IN_FLUX_S, IN_FLUX_AGAIN_S = 2.0, 300.0
-Paths = dict[str, list[str] | None]
 ACCESS_REMEDY = Sentence("Give the agent's user read and write access, and add the directory to ReadWritePaths of the "
                          "agent's systemd unit.")
 
@@ -138,78 +133,3 @@ def tree_state(name: str, path: str, role: str, seen: Seen, now: float) -> dict[
             "size": result["size"], "deleted": result["deleted"], "whole": result["whole"], "host": result["host"],
         } if passive and result.get("at") else None,
     }  # fmt: skip
-
-
-# -- validation of the peer's reports; each function raises RequestRefused --------------------------------------
-
-
-def facts(report: Any) -> dict[str, str]:
-    """Return its keys: ``key``, ``host_key`` (may be empty) and ``secret``."""
-    try:
-        host_key = report["host_key"]
-        found = {
-            "key": public_key(report["key"]),
-            "host_key": public_key(host_key) if host_key else "",
-            "secret": report["secret"],
-        }
-    except (KeyError, TypeError):
-        raise _unreadable() from None
-    if not isinstance(found["secret"], str) or not re.fullmatch("[0-9a-f]{32,128}", found["secret"], re.ASCII):
-        raise _unreadable()
-    return found
-
-
-def changes(report: Any) -> tuple[str, int, Paths]:
-    """Return incarnation, revision, and what has changed by tree. A path outside its tree means the whole tree."""
-    try:
-        incarnation, revision, trees = report["incarnation"], report["revision"], report["trees"]
-        fits = len(trees) <= MAX_TREES and type(revision) is int and isinstance(incarnation, str)
-        found = {_name(name): _paths(paths) for name, paths in trees.items()}
-    except (KeyError, TypeError, AttributeError):
-        fits, found = False, {}
-    if not fits or len(incarnation) > 64:
-        raise _unreadable()
-    return incarnation, revision, found
-
-
-def trees(report: Any) -> dict[str, str]:
-    """Return the digest of each of its trees, by name; an empty one: it cannot be read there."""
-    try:
-        found = {_name(name): digest for name, digest in report.items()}
-        fits = len(found) <= MAX_TREES and all(
-            isinstance(digest, str) and re.fullmatch("([0-9a-f]{64})?", digest, re.ASCII) for digest in found.values()
-        )
-    except (TypeError, AttributeError):
-        fits, found = False, {}
-    if not fits:
-        raise _unreadable()
-    return found
-
-
-def questions(report: Any) -> dict[str, int]:
-    """Return the number of deletions that await approval on the peer, by tree; empty if it reports none."""
-    try:
-        found = {_name(name): count for name, count in (report or {}).items()}
-        fits = len(found) <= MAX_TREES and all(type(count) is int and 0 < count < 2**31 for count in found.values())
-    except (TypeError, AttributeError):
-        fits, found = False, {}
-    if not fits:
-        raise _unreadable()
-    return found
-
-
-def _name(name: Any) -> str:
-    if not isinstance(name, str) or len(name) > 32:
-        raise _unreadable()
-    return name
-
-
-def _paths(paths: Any) -> list[str] | None:
-    if isinstance(paths, list) and len(paths) <= MAX_PATHS and all(map(is_inside, paths)):
-        return paths
-    return None
-
-
-def _unreadable() -> RequestRefused:
-    return RequestRefused(Sentence("The other gateway's report on its files cannot be read."),
-                          Sentence("Install the same version on both gateways."))

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.files import config, dry_run, rsync, ssh, status
+from flask_hsmx_cluster.files import config, dry_run, peer_replies, rsync, ssh
 from flask_hsmx_cluster.files.config import Files, Tree, is_inside, reportable_paths, way
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
@@ -128,20 +128,20 @@ def test_hostile_paths() -> None:
 
 def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
     good = {"key": f"{KEY} somebody", "host_key": "", "secret": "ab" * 24}
-    assert status.facts(good) == {**good, "key": KEY}
+    assert peer_replies.facts(good) == {**good, "key": KEY}
     for bad in ({**good, "key": 'restrict ssh-ed25519 AAAA'}, {**good, "key": f"{KEY}\nssh-rsa AAAA"},
                 {**good, "secret": "x:y\nroot:z"}, {**good, "host_key": "* ssh-rsa"}, {}, None, []):  # fmt: skip
         with pytest.raises(RequestRefused):
-            status.facts(bad)
+            peer_replies.facts(bad)
     changed = {"incarnation": "x", "revision": 3, "trees": {"portal": ["a", "../b"], "other": ["a"]}}
-    assert status.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "one that leads out stands for all"
+    assert peer_replies.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "one that leads out stands for all"
     for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, None):
         with pytest.raises(RequestRefused):
-            status.changes(worse)
-    assert status.trees({"a": "ab" * 32, "b": ""}) == {"a": "ab" * 32, "b": ""}
+            peer_replies.changes(worse)
+    assert peer_replies.trees({"a": "ab" * 32, "b": ""}) == {"a": "ab" * 32, "b": ""}
     for digests in ({"a": "xyz"}, {"a": None}, [], None):
         with pytest.raises(RequestRefused):
-            status.trees(digests)
+            peer_replies.trees(digests)
 
 
 def test_who_may_log_in_and_what_for() -> None:
@@ -327,13 +327,13 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     asks = {"asks": 7, "of": 9, "examples": ("x",), "error": "", "remedy": "", "aside": "", "at": 0}
     seen.shown["results"] = {"a": asks}
     assert state() == "asks"
-    seen.questions = status.questions({"a": 7})
+    seen.questions = peer_replies.questions({"a": 7})
     active = tree_state("a", "/srv/a", "active", seen, 10.0)
     assert (active["state"], active["asks"], active["examples"]) == ("asks_there", 7, [])
-    seen.questions = status.questions(None)
+    seen.questions = peer_replies.questions(None)
     assert tree_state("a", "/srv/a", "active", seen, 10.0)["state"] == "behind"
     for wrong in ({"a": "7"}, {"a": 0}, {1: 1}, [1]):
         with pytest.raises(RequestRefused):
-            status.questions(wrong)
+            peer_replies.questions(wrong)
     seen.there = {"b": "d"}
     assert state() == "undeclared"
