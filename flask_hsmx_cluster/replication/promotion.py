@@ -45,7 +45,6 @@ _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON
 JOIN pg_database d ON d.oid = s.subdbid
 WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
 AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
-#: Sessions of a rejoin, or of checks that take up new tables: they write rows, and enable subscriptions.
 _FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
 AND datname = current_database()"""
 _OBSTACLES = b"SELECT EXISTS (SELECT FROM hsmx_cluster.node WHERE copying), EXISTS (" + _FOLLOWING + b")"
@@ -97,7 +96,7 @@ def promote(
                                   Sentence("Bring the other gateway back online, or leave the cluster on this gateway. "
                                            "Its previous data was archived."))
         if following:
-            _end(connection, _FOLLOWING)
+            end_following(connection)
         reported = {**(known or {}), **{name: lsn for name, _, lsn in _reached(connection) if lsn != NOWHERE}}
         connection.execute(_DISABLE)
         # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
@@ -157,6 +156,11 @@ def warm_up(connection: Connection, sequences: Sequences) -> None:
             connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[NOWHERE] * 4, 0))
             connection.execute(b"EXPLAIN " + write_fence.GRANT, (0, 0))
             commit_mode.name(connection)
+
+
+def end_following(connection: Connection) -> None:
+    """Terminate the sessions of an initial copy, a rejoin or a check. They change rows and subscriptions."""
+    _end(connection, _FOLLOWING)
 
 
 def _end(connection: Connection, sessions: bytes) -> None:

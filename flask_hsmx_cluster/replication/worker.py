@@ -50,6 +50,8 @@ log = logging.getLogger(__name__)
 WATCH_INTERVAL_S = 0.2
 #: Older requests are refused: the database was stalled, and the agent has moved on, s.
 STALE_S = 2.0
+#: How long a background task may take to end, s. One that waits for the peer has lost its own session by then.
+STOP_FOLLOWING_S = 1.0
 #: Verbs that are never too old.
 ALWAYS = frozenset({"demote", "forget", "configure"})
 
@@ -161,16 +163,26 @@ class Replicator:
     def _part(self, connection: Connection) -> None:
         """Remove the former peer's subscriptions, slots and access."""
         commit_mode.set_name(connection, "")
+        self._stop_following(connection)
         subscriptions.forget_subscriptions(connection)
         subscriptions.drop_all_slots(connection)
         access.drop_access(connection)
         self._peer_dsn = self._peer_here = ""
+
+    def _stop_following(self, connection: Connection) -> None:
+        """End the background tasks that follow the peer. One that has just begun may have no session yet."""
+        deadline = time.monotonic() + STOP_FOLLOWING_S
+        promotion.end_following(connection)
+        while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
+            time.sleep(STOP_FOLLOWING_S / 50)
+            promotion.end_following(connection)
 
     def stand_by(self, dsn: str, node_id: str) -> dict[str, Any]:
         """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
         with connect(dsn) as connection:
             if schema.node_id(connection) == node_id:
                 promotion.demote(connection, DEMOTE_TIMEOUT_S)
+                self._stop_following(connection)
                 subscriptions.disable(connection)
         return {}
 
@@ -186,12 +198,9 @@ class Replicator:
                 return {}
         self._setup = self._setup or ReplicatorConfig(dsn, node_id, None, Scope(()))
         connection = self.connection()
-        commit_mode.set_name(connection, "")
-        subscriptions.forget_subscriptions(connection)
-        subscriptions.drop_all_slots(connection)
+        self._part(connection)
         write_fence.disarm(connection)
         follow.repair(connection, self._open)
-        access.drop_access(connection)
         with connection.transaction():
             if quarantine_store.waiting(connection):
                 archived_copies.keep(connection, [(SCHEMA, "quarantine")], archived_copies.now(connection))

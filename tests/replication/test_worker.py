@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.follow import Other
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import Replicator
 
-from .conftest import Pair
+from .conftest import FOLLOWER, PASSWORD, Pair
 from .side import NODE_IDS, Side, boot_time_s, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
@@ -285,6 +287,26 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
     assert (slots(a), slots(b)) == before
     for side in (a, b):
         side.close()
+
+
+@pytest.mark.parametrize("verb", ["forget", "stand_by"])
+def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str) -> None:
+    """It went on, and replaced the rows of a gateway that had left."""
+    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
+    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
+    a.promote(1)
+    replicator = replicator_of(b)
+    conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
+    with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
+        host.execute("INSERT INTO voucher VALUES (3)")
+        replicator.following.begin(Other(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
+        wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
+        getattr(replicator, verb)(b.server.dsn, b.node_id)
+    wait_until(lambda: not replicator.following.under_way())
+    assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
+    assert slots(b) == [] and not any(stream.enabled for stream in subscriptions.streams(b.connection))
+    for one in (a, b, replicator):
+        one.close()
 
 
 def test_a_gateway_that_leaves_keeps_what_waits_in_its_quarantine(pair: Pair) -> None:
