@@ -291,7 +291,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         return there
 
     def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        theirs, questions = peer_replies.trees(arguments.get("trees")), peer_replies.questions(arguments.get("questions"))
+        theirs = peer_replies.trees(arguments.get("trees"))
+        questions = peer_replies.questions(arguments.get("questions"))
         found = self._look(theirs)
         here = {name: tree["digest"] for name, tree in found["trees"].items()}
         if self._cluster.role() == "active":

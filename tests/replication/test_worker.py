@@ -291,7 +291,7 @@ def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pa
 
 @pytest.mark.parametrize("verb", ["forget", "stand_by"])
 def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str) -> None:
-    """It went on, and replaced the rows of a gateway that had left."""
+    """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
     a.promote(1)

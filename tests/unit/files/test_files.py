@@ -134,7 +134,7 @@ def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
         with pytest.raises(RequestRefused):
             peer_replies.facts(bad)
     changed = {"incarnation": "x", "revision": 3, "trees": {"portal": ["a", "../b"], "other": ["a"]}}
-    assert peer_replies.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "one that leads out stands for all"
+    assert peer_replies.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "outside: the whole tree"
     for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, None):
         with pytest.raises(RequestRefused):
             peer_replies.changes(worse)
