@@ -6,11 +6,12 @@ entry point because only entry points run when the app cannot be loaded, and can
 
 from __future__ import annotations
 
+from collections.abc import MutableMapping
 from typing import Any, NoReturn
 
 import click
 from flask import Flask, current_app
-from flask.cli import ScriptInfo
+from flask.cli import AppGroup, ScriptInfo
 
 NAME = "cluster"
 HELP = "Manage the high-availability cluster."
@@ -20,8 +21,8 @@ def command_for(app: Flask) -> click.Command:
     """Return the app's ``cluster`` command: ours, its own, or both under the one name."""
     found = app.cli.commands.get(NAME)
     if found is None:
-        return _ours()
-    if "hsmx_cluster" not in app.extensions or isinstance(found, _Both) or found is _ours():
+        return _Lazy(NAME, help=HELP)
+    if "hsmx_cluster" not in app.extensions or isinstance(found, (_Lazy, _Both)) or found is _ours():
         return found
     return _Both(found)
 
@@ -30,6 +31,21 @@ def _ours() -> click.Group:
     from . import cli
 
     return cli.cluster
+
+
+class _Lazy(AppGroup):
+    """Stands for our group, so that a web worker does not load the command line."""
+
+    @property
+    def commands(self) -> MutableMapping[str, click.Command]:
+        return _ours().commands
+
+    @commands.setter
+    def commands(self, _empty: MutableMapping[str, click.Command]) -> None:
+        """Ignore click's constructor."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        return _ours().invoke(ctx)
 
 
 class _Both(click.Command):

@@ -90,11 +90,11 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():
     assert done.stdout.strip() == "[]"
 
 
-def test_a_web_worker_does_not_load_the_node_store():
-    """Its models bring SQLAlchemy's ORM: 5 MB in each worker of a host that may not use it."""
+def test_a_web_worker_loads_neither_the_node_store_nor_the_command_line():
+    """They would cost each worker 5 MB for SQLAlchemy's ORM, which the host may not use, and 2.6 MB."""
     code = (
         f"import sys, flask, {NAME}; app = flask.Flask('host'); app.config['HSMX_CLUSTER_FIRMWARE_VERSION'] = '1'; "
         f"{NAME}.HSMXCluster(app, allow_unprotected=True); print(*sys.modules)"
     )
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert f"{NAME}.web.blueprint" in loaded and not {f"{NAME}.models", "sqlalchemy.orm"} & set(loaded)
+    assert f"{NAME}.web.blueprint" in loaded and not {f"{NAME}.models", "sqlalchemy.orm", f"{NAME}.cli"} & set(loaded)

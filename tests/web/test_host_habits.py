@@ -141,6 +141,13 @@ def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, firs
     assert "nodes" in told and "failover" in told and "of the same name: status." in told
 
 
+def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAgent) -> None:
+    """A host may look into it, or run it without the ``flask`` program."""
+    group = app.cli.commands["cluster"]
+    assert isinstance(group, click.Group) and {"status", "failover", "network"} <= set(group.commands)
+    assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
+
+
 def test_help_needs_no_app() -> None:
     done = CliRunner().invoke(FlaskGroup(create_app=lambda: {}["app"]), ["cluster", "create", "--help"])
     assert done.exit_code == 0 and "--virtual-ip" in done.output
