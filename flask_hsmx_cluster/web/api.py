@@ -151,7 +151,7 @@ def check_query() -> Response | None:
     endpoint = (request.endpoint or "").rpartition(".")[2]
     if request.method not in ("GET", "HEAD") or request.url_rule is None or not endpoint.startswith("api_"):
         return None
-    path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.partition("/api/")[2])
+    path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.rpartition("/api/")[2])
     verb = OPERATIONS[path, "GET"]
     for name, argument in (verb.query or verb.arguments).items():
         problem = _problem(request.args.getlist(name), argument.schema)

@@ -44,6 +44,7 @@ def test_pages_below_a_prefix_named_api_are_translated(make_app, formed):
     assert '<html lang="de"' in app.test_client().get("/api/cluster/").text
     rest = [rule.endpoint for rule in app.url_map.iter_rules() if rule.rule.startswith("/api/cluster/api/")]
     assert rest and all(endpoint.startswith("hsmx_cluster.api_") for endpoint in rest), "these stay English"
+    assert app.test_client().get("/api/cluster/api/status").status_code == 200
 
 
 def test_an_unknown_language_is_refused_by_name(make_app):
