@@ -59,6 +59,8 @@ _HOME = {"HSMXCluster": ".extension", "RoleChange": ".hooks"} | dict.fromkeys(
 
 
 def __getattr__(name: str) -> object:
+    if name == "cli":  # an app has our commands without importing them
+        return import_module(".cli", __name__)
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(_HOME.get(name, ".errors"), __name__), name)

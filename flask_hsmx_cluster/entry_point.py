@@ -7,11 +7,14 @@ entry point because only entry points run when the app cannot be loaded, and can
 from __future__ import annotations
 
 from collections.abc import MutableMapping
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 from flask import Flask, current_app
 from flask.cli import AppGroup, ScriptInfo
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 NAME = "cluster"
 HELP = "Manage the high-availability cluster."
@@ -22,7 +25,7 @@ def command_for(app: Flask) -> click.Command:
     found = app.cli.commands.get(NAME)
     if found is None:
         return _Lazy(NAME, help=HELP)
-    if "hsmx_cluster" not in app.extensions or isinstance(found, (_Lazy, _Both)) or found is _ours():
+    if "hsmx_cluster" not in app.extensions or isinstance(found, _Lazy) or found is _ours():
         return found
     return _Both(found)
 
@@ -48,7 +51,7 @@ class _Lazy(AppGroup):
         return _ours().invoke(ctx)
 
 
-class _Both(click.Command):
+class _Both(_Lazy):
     """Passes the whole command line to one of the two, so that the host's group keeps its options and callback."""
 
     def __init__(self, hosts: click.Command) -> None:
@@ -58,11 +61,16 @@ class _Both(click.Command):
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        if args == ["--help"] or (not args and self._hosts.no_args_is_help):
+        if args == ["--help"] or (not args and (self._hosts.no_args_is_help or extra.get("resilient_parsing"))):
             return super().make_context(info_name, ["--help"], parent, **extra)
         # Ours first: the agent's unit and operators' scripts count on them.
         chosen = _ours() if args and args[0] in _ours().commands else self._hosts
         return chosen.make_context(info_name, args, parent, **extra)
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        hosts = self._hosts.shell_complete(click.Context(self._hosts, resilient_parsing=True), incomplete)
+        items = [*hosts, *super().shell_complete(ctx, incomplete)]
+        return list({item.value: item for item in items}.values())
 
     def get_help(self, ctx: click.Context) -> str:
         parts = [_ours().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
@@ -86,9 +94,9 @@ def _chosen(context: click.Context) -> click.Command:
     info = context.ensure_object(ScriptInfo)
     try:
         app = info.load_app()
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         # Help needs no app. Other commands get the same error, without running the host's code twice.
-        def fail(cause: Exception = error) -> NoReturn:
+        def fail(cause: BaseException = error) -> NoReturn:
             raise cause
 
         info.load_app = fail  # type: ignore[method-assign]

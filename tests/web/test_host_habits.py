@@ -10,11 +10,13 @@ from typing import Any
 
 import click
 import pytest
+from click.shell_completion import ShellComplete
 from click.testing import CliRunner, Result
 from flask import Blueprint, Flask, current_app, request, request_started
 from flask.cli import FlaskGroup
 from sqlalchemy.exc import DBAPIError
 
+import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
@@ -148,8 +150,26 @@ def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAg
     assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
 
 
-def test_help_needs_no_app() -> None:
-    done = CliRunner().invoke(FlaskGroup(create_app=lambda: {}["app"]), ["cluster", "create", "--help"])
+def test_a_host_with_its_own_group_adds_to_ours_and_completes_both(app: Flask) -> None:
+    host = Flask("shop")
+    host.config.update(app.config)
+    host.cli.add_command(own_group)
+    HSMXCluster(host, allow_unprotected=True)
+    group = host.cli.commands["cluster"]
+    assert isinstance(group, click.Group) and group.commands is flask_hsmx_cluster.cli.cluster.commands
+    completion = ShellComplete(FlaskGroup(create_app=lambda: host), {}, "flask", "")
+    offered = [item.value for item in completion.get_completions(["cluster"], "")]
+    assert {"nodes", "failover"} <= set(offered) and offered.count("status") == 1
+
+
+def test_the_command_line_is_an_attribute_of_the_package() -> None:
+    code = "import flask_hsmx_cluster; print(flask_hsmx_cluster.cli.cluster.name)"
+    assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "cluster\n"
+
+
+@pytest.mark.parametrize("create_app", [lambda: {}["app"], lambda: sys.exit("settings are missing")])
+def test_help_needs_no_app(create_app: Any) -> None:
+    done = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "create", "--help"])
     assert done.exit_code == 0 and "--virtual-ip" in done.output
 
 
