@@ -194,7 +194,7 @@ class Following(BackgroundTask):
         self._require_same = require_same
         self._scope = scope
         self._follows = follows
-        self._progress = Progress()
+        self._progress, self._abandoned = Progress(), False
         self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
     def state(self) -> dict[str, Any]:
@@ -203,9 +203,14 @@ class Following(BackgroundTask):
 
     def begin(self, other: Other) -> dict[str, Any]:
         if not self.under_way():
-            self._progress = Progress()
+            self._progress, self._abandoned = Progress(), False
             self._start(lambda: self._follow(other, self._progress))
         return self.state()
+
+    def abandon(self) -> None:
+        """Forget the last run, so that the next cluster does not report it. It may still be waiting for the peer."""
+        self._abandoned = True
+        self._progress, self._state = Progress(), self._idle
 
     def _follow(self, other: Other, progress: Progress) -> None:
         try:
@@ -226,6 +231,8 @@ class Following(BackgroundTask):
 
     def _failed(self, error: Exception) -> dict[str, Any]:
         """Log through ``Trouble``, because the agent keeps retrying."""
+        if self._abandoned:
+            return {}
         expected = isinstance(error, ClusterError)
         self._trouble.failed(f"Replication from the other gateway cannot start yet: {cause_of(error)}",
                              unexpected=not expected)

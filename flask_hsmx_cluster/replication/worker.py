@@ -207,6 +207,7 @@ class Replicator:
             subscriptions.unpublish(connection)
             schema.remove(connection)
         self._forget_promoter()
+        self.following.abandon()
         self._sequences = None
         self._numbered = False  # the next cluster's table knows nothing of this run
         return {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import asdict
 
 import pytest
 from psycopg.conninfo import make_conninfo
@@ -11,7 +12,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.follow import Other
+from flask_hsmx_cluster.replication.follow import Other, Progress
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
@@ -303,6 +304,8 @@ def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str
         wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
         getattr(replicator, verb)(b.server.dsn, b.node_id)
     wait_until(lambda: not replicator.following.under_way())
+    if verb == "forget":
+        assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == [] and not any(stream.enabled for stream in subscriptions.streams(b.connection))
     for one in (a, b, replicator):
