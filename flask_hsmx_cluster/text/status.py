@@ -276,13 +276,28 @@ def left(status: dict[str, Any], peer_informed: bool) -> str:
     if status["cluster"] is None:
         return _("Joining is cancelled. If the other gateway lists this one as a member, choose “Replace” there.")
     if status["peer"] is None or peer_informed:
-        return _("This gateway has left the cluster.")
-    return _("This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave there "
-             "too.", peer=status["peer"]["name"])
+        message = _("This gateway has left the cluster.")
+    else:
+        message = _("This gateway has left the cluster. %(peer)s does not know yet: choose “Replace” there, or leave "
+                    "there too.", peer=status["peer"]["name"])
+    return " ".join([message, *_incomplete_copy(status)])
 
 
 def leave_plan(status: dict[str, Any]) -> list[str]:
     """Return what leaving the cluster will do."""
+    return [*_leaving(status), *_incomplete_copy(status)]
+
+
+def _incomplete_copy(status: dict[str, Any]) -> list[str]:
+    """Return a warning for a gateway that leaves before its initial copy is complete."""
+    following = (status["data"] or {}).get("following", {})
+    if not following.get("copying") or not (following["under_way"] or following["error"]):
+        return []
+    return [_("The initial copy is not complete, so the shared tables may be empty or partial. If so, this "
+              "gateway's former data is on the page “Archived data”.")]
+
+
+def _leaving(status: dict[str, Any]) -> list[str]:
     peer = status["peer"]
     if status["node"]["role"] == "standalone":
         return [_("This gateway does not serve now, so nothing changes for guests."),

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.text import status as words
 from flask_hsmx_cluster.web.diagram import diagram
 
 from .conftest import PREFIX
-from .fake_agent import PEER_ID, FakeAgent, cluster_settings, peer_status, port
+from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
 
 GOOD = {
     "base_revision": "1", "enabled": "y", "action": "save",
@@ -397,6 +397,14 @@ def test_leave(client: Any, formed: FakeAgent) -> None:
     client.post(PREFIX + "/leave", data={"force": "y"})
     assert formed.calls[-1] == ("leave", {"force": True})
     assert "leave there too" in client.get(PREFIX + "/").text
+
+
+@pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
+def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, progress: Any, warned: bool) -> None:
+    formed.role, formed.data = "passive", following_status(copying=True, **progress)
+    assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned
+    client.post(PREFIX + "/leave")
+    assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
 def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: Any, formed: FakeAgent) -> None:
