@@ -28,6 +28,8 @@ CLOSED, CLOSED_SIZE = 4, 1024 * 1024
 WRITTEN_PER_S = 20_000_000
 #: Rate limit for rereading all files that may have dirty pages, bytes/s.
 POLLED_PER_S = 10_000_000
+#: A new file counts without a write after this long. Most are written at once, and need no empty copy.
+UNWRITTEN_S = 0.5
 #: Delay after an event, since saving a file causes several.
 SETTLE_S = 0.01
 #: Continuous changes are batched for this long.
@@ -38,7 +40,6 @@ POLL_INTERVAL_S = 0.4
 IDLE_S = 1.0
 #: Interval of full scans, which catch missed changes.
 READ_INTERVAL_S = 300.0
-
 
 
 class OpenFiles:
@@ -52,6 +53,7 @@ class OpenFiles:
         self._manifest = manifest
         self._written: set[bytes] = set()  # and not read since
         self._changed_at: dict[bytes, float] = {}  # of files that were not closed since
+        self._created_at: dict[bytes, float] = {}  # of files that were neither written nor closed since
         self._closed: deque[tuple[bytes, float]] = deque(maxlen=CLOSED)
         self._opened: list[bytes] = []
         self._turn: list[bytes] = []
@@ -73,6 +75,14 @@ class OpenFiles:
         self._written -= due
         self.changed(due - closed, now)
         return due
+
+    def unwritten(self, changes: Changes, now: float) -> set[bytes]:
+        """Record new files; return those that stay open and empty, as a DHCP server's does until the first lease."""
+        self._created_at.update(dict.fromkeys(changes.created, now))
+        due = {path for path, at in self._created_at.items() if now - at >= UNWRITTEN_S}
+        for path in due | changes.written | changes.touched:
+            self._created_at.pop(path, None)
+        return due - changes.written
 
     def suspects(self, opened: Iterable[bytes], now: float) -> set[bytes]:
         """Return the files that may have changed without an event.
@@ -163,6 +173,7 @@ class Tracker:
         """Rescan individual files; return those that were changed or deleted."""
         manifest, written = self._manifest, self._open.written(changes, now)
         looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
+        looked |= self._open.unwritten(changes, now)
         # A file rewritten with the same content may have been copied half-written.
         changed = manifest.update(looked) | set(filter(manifest.has, written))
         if self.polls and now - self._polled_at >= GATHER_S:

@@ -66,6 +66,12 @@ def test_a_write_is_told_once(tree: Followed, file: int, how: str) -> None:
     assert tree.said() == [LEASES] and tree.said() == []
 
 
+def test_a_new_file_that_stays_open_and_empty_is_told(tree: Followed) -> None:
+    """The peer's full pass copies it, so the trees would differ until the next scan."""
+    with (tree.root / "new").open("ab"):
+        assert [tree.said(), tree.said(tracker.UNWRITTEN_S), tree.said()] == [[], [{b"new"}], []]
+
+
 def test_each_write_to_a_mapping_is_told(tree: Followed, file: int) -> None:
     with mmap.mmap(file, 0) as mapped:
         assert tree.said() == []
