@@ -143,6 +143,7 @@ class LiveClient:
         process = subprocess.Popen(
             [sys.executable, "-m", "sample_app.lab.probe", *arguments],
             cwd=_REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            process_group=0,  # Ctrl-C is for the demo; a probe ends when its input closes
         )
 
         def read() -> None:
