@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ..alarms import Alarm
 from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
+from ..decision.tables import MAX_QUESTIONS
 from ..linux.address_lease import SharedAddress, SharedRoute
 from ..linux.netlink import KernelAddress
 from ..linux.ping import EchoRequest, EchoSocket
@@ -24,6 +25,8 @@ from .runtime import NodeRuntime
 MAX_PER_PORT = 4
 #: An address that has never answered is asked once in so many ticks: a firewall may log each packet.
 CLOSED_EVERY = 30
+#: After a stray miss, pings count as lossy for so many ticks. The heartbeats' loss rate is too jumpy to tell.
+LOSSY_TICKS = 60
 #: So many checks are made in a second, in turn.
 CHECKS_PER_TICK = 3
 #: An address that only a default route leads to. Nothing is sent there.
@@ -42,6 +45,7 @@ class Pinger:
         self._socket: EchoSocket | None = None
         self._has_answered: set[bytes] = set()
         self._missed: dict[bytes, int] = {}
+        self._lossy_ticks = 0
 
     def close(self) -> None:
         if self._socket is not None:
@@ -54,6 +58,8 @@ class Pinger:
         """
         core = runtime.core
         answers = self._socket.answers() & self._missed.keys() if self._socket and self._missed else set()
+        stray = any(0 < self._missed[target] < core.plan.timing.round_probes for target in answers & self._has_answered)
+        self._lossy_ticks = LOSSY_TICKS if stray else max(0, self._lossy_ticks - 1)
         self._has_answered |= answers
         missed = {target: 0 if target in answers else count + 1 for target, count in self._missed.items()}
         self._missed = {}
@@ -80,7 +86,10 @@ class Pinger:
         for name, asked in counts.items():
             longest = max((count for target, count in asked.items() if target in self._has_answered), default=0)
             runtime.watched[name].replies = first.get(name) in answers
-            runtime.watched[name].mute = longest > 0 and longest >= core.questions()
+            runtime.watched[name].mute = longest > 0 and longest >= self._misses_needed(runtime)
+
+    def _misses_needed(self, runtime: NodeRuntime) -> int:
+        return MAX_QUESTIONS if self._lossy_ticks else runtime.core.questions()
 
     def _ask(self, question: EchoRequest, missed: int) -> None:
         try:

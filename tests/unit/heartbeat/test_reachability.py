@@ -67,6 +67,16 @@ def test_an_address_is_mute_after_five_questions_and_until_it_answers(gateway):
     assert seen == [(True, False), (False, False), (False, True), (True, False)]
 
 
+@pytest.mark.parametrize(("calm_s", "misses"), [(1, 10), (reachability.LOSSY_TICKS, 5)])
+def test_a_stray_miss_doubles_the_questions_for_a_while(gateway, calm_s, misses):
+    """With 20 % loss, five pings in a row are lost every few hours."""
+    for gateway.answering, seconds in ((True, 2), (False, 1), (True, calm_s), (False, misses - 1)):
+        gateway.tick(seconds)
+    assert not gateway.port.mute
+    gateway.tick(1)
+    assert gateway.port.mute
+
+
 def test_an_address_that_never_answered_is_not_mute_and_is_seldom_asked(gateway):
     gateway.answering = False
     gateway.tick(60)
