@@ -86,7 +86,7 @@ class Watcher:
             self._process = subprocess.Popen(
                 [sys.executable, "-m", self.PROGRAM, *self._arguments],
                 cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=output,
-                process_group=0,  # Ctrl-C is for its owner; it ends when its input closes
+                process_group=0,  # Ctrl-C is for the caller; a probe ends when its input closes
             )
         deadline = time.monotonic() + TIMEOUT_S
         while not self._read():
